@@ -123,6 +123,12 @@ mod job_pages {
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/client.md")]
     struct Client;
+    #[doc = include_str!("../docs/jobs/actors.md")]
+    struct DurableActors;
+    #[doc = include_str!("../docs/jobs/singletons.md")]
+    struct Singletons;
+    #[doc = include_str!("../docs/operating/actors.md")]
+    struct ManagingActors;
     #[doc = include_str!("../docs/jobs/tenants.md")]
     struct Tenants;
     #[cfg(feature = "postgres")]
@@ -192,6 +198,7 @@ mod wiring;
 pub use client::Client;
 pub use durable::actor::{DurableActor, DurableContext, Handles};
 pub use durable::calls::{CallError, StateError};
+pub use durable::singleton::SingletonMessage;
 pub use follow::JobUpdate;
 pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
@@ -232,6 +239,11 @@ pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
 pub use meshwork_protocol::activity::{
     Activity, ByName, ByPeer, Flow, GossipActivity, Histogram, JobActivity, Runs,
 };
+pub use meshwork_protocol::durable::roster::{
+    ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorSummary, ActorTimer,
+    ActorVersion, BadActorCursor, BadActorVersion, SingletonStatus,
+};
+pub use meshwork_protocol::durable::singleton::calls::SingletonError;
 pub use meshwork_protocol::fair::TenantOptions;
 pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, QueueName, Tenant};
 pub use meshwork_protocol::job::{Due, JobState, Overrides, Prerequisite, Recorded, RetryPolicy};
@@ -287,6 +299,7 @@ pub use node::{
 pub use node::{Schedule, ScheduleChangeError, ScheduleError, ScheduleStatus};
 #[cfg(feature = "settings")]
 pub use node::{SettingError, parse_duration};
+pub use node::{Singleton, SingletonContext};
 pub use outcome::{JobFailed, Outcome};
 #[cfg(target_os = "linux")]
 pub use passes::{Passes, worker_main};

@@ -13,6 +13,7 @@
 pub use meshwork_protocol as protocol;
 
 pub mod admin;
+pub mod durable;
 pub mod jobs;
 pub mod membership;
 #[cfg(target_os = "linux")]
@@ -20,5 +21,6 @@ pub mod passes;
 pub mod platform;
 pub mod request;
 pub mod runtime;
+pub mod singletons;
 pub mod store;
 pub mod transport;

@@ -1,5 +1,6 @@
 //! The handlers that the benchmark measures.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_rt::time::sleep;
@@ -36,6 +37,50 @@ pub(crate) fn add(key: usize) -> Enqueue<Add> {
     Counter::message(key.to_string(), &Add)
 }
 
+/// A map of 2,500 entries, which has 50 KB as JSON.
+#[derive(Serialize, Deserialize)]
+struct Stock(BTreeMap<String, u32>);
+
+impl Default for Stock {
+    fn default() -> Self {
+        Self(
+            (0..2_500).map(|n| (format!("item-{n:05}"), fastrand::u32(100_000..900_000))).collect(),
+        )
+    }
+}
+
+impl DurableActor for Stock {
+    const NAME: &'static str = "stock";
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Put(usize);
+
+impl Job for Put {
+    const NAME: &'static str = "put";
+    type Output = ();
+}
+
+impl Handles<Put> for Stock {
+    async fn handle(&mut self, Put(n): Put, _: &mut DurableContext<Self>) -> Result<(), JobError> {
+        *self.0.entry(format!("item-{n:05}")).or_default() += 1;
+        Ok(())
+    }
+}
+
+pub(crate) fn put(item: usize) -> Enqueue<Put> {
+    Stock::message("all", &Put(item))
+}
+
+/// Holds a slot for 100 ms.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Nap;
+
+impl Job for Nap {
+    const NAME: &'static str = "nap";
+    type Output = ();
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Slow<const IS_CHUNKED: bool>;
 
@@ -49,6 +94,10 @@ pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
         sleep(CALL_TIME).await;
         Ok(jobs.iter().map(|_| Ok(())).collect())
     };
+    let node = node.actor::<Stock, Put>().job(async |Nap| {
+        sleep(10 * CALL_TIME).await;
+        Ok(())
+    });
     node.actor::<Counter, Add>().job_chunked(chunked, JobOptions::new()).job(
         async |_: Slow<false>| {
             sleep(CALL_TIME).await;

@@ -1,24 +1,24 @@
 //! Measures durable actors and batch handlers against ordinary jobs, on PostgreSQL and SQLite.
 //!
-//! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `rates` and `moves` run by
-//! default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
+//! Run with `cargo bench --bench actors [-- PART.. --quick --json]`. The parts `calls`, `rates` and `moves` run
+//! by default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
 //! instead of three. The JSON has the figures of PostgreSQL at the top, and the others under `sqlite`.
 //!
 //! `--only=sqlite` and `--only=postgres` select a store. Use one with `memory`, because the second store would
 //! reuse the heap of the first.
 
+mod calls;
 mod counter;
 mod moves;
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork_bench_support::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
 use meshwork_bench_support::figures::Figures;
-use meshwork_bench_support::median::median;
 use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -43,13 +43,6 @@ async fn sent<J: Job>(cluster: &Cluster, jobs: usize, make: impl Fn(usize) -> En
     cluster.rate(jobs, join_all((0..SENDERS).map(send))).await
 }
 
-async fn call_ms<J: Job>(node: &Mesh, job: Enqueue<J>) -> f64 {
-    actix_rt::time::sleep(Duration::from_millis(5)).await;
-    let began = Instant::now();
-    assert!(node.call(job).await.is_ok());
-    began.elapsed().as_secs_f64() * 1e3
-}
-
 async fn rates(cluster: &Cluster, it: &mut Figures) {
     let noop = it.add("noop_per_s", sent(cluster, JOBS, |_| Enqueue::new(&NoOp)).await);
     let serial =
@@ -57,7 +50,7 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     let hot = it.add("hot_per_s", sent(cluster, JOBS, |_| add(0)).await);
     let call = async |n: usize| {
         for key in (n..1_000).step_by(10) {
-            call_ms(&cluster[n % NODES], add(key)).await;
+            assert!(cluster[n % NODES].call(add(key)).await.is_ok());
         }
     };
     // The first pass brings back the actors that an overload has moved away from their owners.
@@ -71,24 +64,6 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("hot_over_serial", hot / serial);
     it.add("hot_over_noop", hot / noop);
     it.add("many_over_noop", many / noop);
-
-    let (node, mut calls) = (&cluster[0], Vec::new());
-    for key in 0..100 {
-        let keyed = Enqueue::new(&NoOp).key(format!("counter/{key}"));
-        let owner = node.call(add(key)).await.expect("a reply");
-        let owner = cluster.iter().find(|it| it.id().as_str() == owner).expect("a node");
-        calls.push([
-            call_ms(node, add(key)).await,
-            call_ms(node, Enqueue::new(&NoOp)).await,
-            call_ms(node, keyed).await,
-            call_ms(owner, add(key)).await,
-        ]);
-    }
-    let [call, job, keyed, local] = [0, 1, 2, 3].map(|nth| median(calls.iter().map(|it| it[nth])));
-    it.add("call_ms", call);
-    it.add("call_over_job", call / job);
-    it.add("call_on_owner_over_job", local / job);
-    it.add("call_over_keyed_job", call / keyed);
 
     let single = it
         .add("single_per_s", cluster.backlog(0..JOBS / 10, |_| Enqueue::new(&Slow::<false>)).await);
@@ -125,13 +100,21 @@ fn river(server: &Server, keys: usize, jobs: usize) -> f64 {
 }
 
 async fn measure(db: &str) -> Figures {
-    let (cluster, mut it) = (Cluster::start(db, register).await, Figures::default());
+    let rounds = if std::env::args().any(|it| it == "--quick") { 1 } else { 3 };
+    let mut it = Figures::default();
+    for _ in (0..rounds).filter(|_| is_chosen("calls", true)) {
+        match db.contains("://") {
+            true => calls::on_postgres(db, &mut it).await,
+            false => calls::on_sqlite(db, &mut it).await,
+        }
+    }
+    let cluster = Cluster::start(db, register).await;
     if is_chosen("memory", false) {
         memory(&cluster, &mut it).await;
     }
     if is_chosen("rates", true) {
         cluster.backlog(0..KEYS, add).await;
-        for _ in 0..if std::env::args().any(|it| it == "--quick") { 1 } else { 3 } {
+        for _ in 0..rounds {
             rates(&cluster, &mut it).await;
         }
         bound(&cluster, &mut it).await;

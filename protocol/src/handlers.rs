@@ -70,6 +70,13 @@ impl HandlerSet {
         Self { digest: digest_of(&self.names, &queues), queues: queues.into(), ..self }
     }
 
+    /// Returns the handlers for which `is_wanted` holds, in the same queues.
+    #[must_use]
+    pub fn only(&self, is_wanted: impl Fn(&HandlerName) -> bool) -> Self {
+        let names = self.names.iter().filter(|name| is_wanted(name)).cloned().collect();
+        Self { digest: digest_of(&names, &self.queues), names: names.into(), ..self.clone() }
+    }
+
     /// Returns the names of the queues that the set is restricted to, or `None` if it serves all.
     pub fn queues(&self) -> Option<Vec<&str>> {
         let names = self.queues.iter().map(|queue| queue_name(queue.as_ref()));

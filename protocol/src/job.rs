@@ -24,7 +24,7 @@ pub fn schedule_origin() -> NodeId {
     NodeId::new(SCHEDULE_ORIGIN).expect("visible text")
 }
 
-const TIMER_ORIGIN: &str = "(timer)";
+pub(crate) const TIMER_ORIGIN: &str = "(timer)";
 
 /// Returns the origin of the [timers](crate::store::actors) of durable actors.
 pub fn timer_origin() -> NodeId {
@@ -309,6 +309,21 @@ pub enum Permit {
 }
 
 impl ClaimedJob {
+    /// Returns the first attempt of a job that runs in a turn without a claim of its own. Its token is 0,
+    /// so any later claim has a greater one.
+    pub fn unclaimed(spec: Arc<JobSpec>) -> Self {
+        Self {
+            spec,
+            token: FencingToken(0),
+            attempt: 1,
+            due_for: Duration::ZERO,
+            started_in: None,
+            is_suspect: false,
+            has_steps: false,
+            permit: Permit::None,
+        }
+    }
+
     /// What follows from this end of its attempt, by its own policy or else by that of its handler.
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
@@ -574,6 +589,37 @@ pub enum Disposition {
 }
 
 impl Disposition {
+    /// Returns the time after which the job runs again, unless it has finished.
+    pub fn delay(&self) -> Option<Duration> {
+        match self {
+            Self::RetryAfter { delay, .. }
+            | Self::Snoozed { delay, .. }
+            | Self::GivenUp { delay, .. } => Some(*delay),
+            Self::Succeeded(_) | Self::Dead(_) | Self::Interrupted(_) | Self::Cancelled => None,
+        }
+    }
+
+    /// Returns `true` if the handler has failed.
+    pub fn is_failure(&self) -> bool {
+        matches!(self, Self::Dead(_) | Self::RetryAfter { .. })
+    }
+
+    /// Returns the outcome of a job that has finished after this number of attempts, and the error.
+    pub fn into_outcome(self, attempts: u32) -> (Option<Recorded>, Option<String>) {
+        match self {
+            Self::Succeeded(result) => (Some(Recorded::Succeeded(result)), None),
+            Self::Dead(error) => {
+                (Some(Recorded::Dead { error: error.clone(), attempts }), Some(error))
+            }
+            Self::Interrupted(error) => {
+                (Some(Recorded::Interrupted { error: error.clone(), attempts }), Some(error))
+            }
+            Self::Cancelled => (Some(Recorded::Cancelled), None),
+            Self::Snoozed { .. } => (None, None),
+            Self::RetryAfter { error, .. } | Self::GivenUp { error, .. } => (None, Some(error)),
+        }
+    }
+
     /// Returns the result or error message to record in the store. It is empty for a cancelled job.
     pub fn text(&self) -> &str {
         match self {

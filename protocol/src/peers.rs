@@ -84,6 +84,11 @@ impl Peers {
         sample
     }
 
+    /// Returns the other members that have the handler and serve the queue.
+    pub fn serving(&self, of: HandlerQueue) -> impl Iterator<Item = &NodeId> {
+        self.others.iter().filter(move |(_, set)| set.runs_in(&of)).map(|(node, _)| node)
+    }
+
     fn handlers_of(&self, node: &NodeId) -> Option<&HandlerSet> {
         let at = self.others.binary_search_by(|(other, _)| other.cmp(node)).ok()?;
         Some(&self.others[at].1)

@@ -1,16 +1,17 @@
 //! The traits and the context of durable actors.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use meshwork_actors::request::enqueue::{Enqueue, Job};
-use meshwork_protocol::durable::{Record, address, timer_origin};
+use meshwork_actors::request::signal::SendSignal;
+use meshwork_protocol::durable::{Timer, Timers, address, message_of_timer, timer_origin};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::{BATCH_UNITS_MAX, STEP_NAME_BYTES_MAX, TIMERS_MAX};
+use meshwork_protocol::store::mailbox::PostSignal;
 use meshwork_protocol::store::rules::insert_units;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,6 +23,32 @@ use crate::handler::{JobContext, JobError};
 /// An actor handles one message at a time, in order, and each message changes its state exactly once. It
 /// begins as the `Default` value, and is stored as JSON of at most 1 MiB. Implement [`Handles`] for each
 /// type of message, and register it with [`MeshBuilder::actor`](crate::MeshBuilder::actor).
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::{DurableActor, DurableContext, Handles, prelude::*};
+///
+/// #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// struct Account { cents: u64 }
+/// impl DurableActor for Account { const NAME: &'static str = "account"; }
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Deposit(u64);
+/// impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+///
+/// impl Handles<Deposit> for Account {
+///     async fn handle(&mut self, Deposit(cents): Deposit, _: &mut DurableContext<Self>) -> Result<u64, JobError> {
+///         self.cents += cents;
+///         Ok(self.cents)
+///     }
+/// }
+///
+/// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let mesh = Mesh::builder("bank").actor::<Account, Deposit>().start().await?;
+/// assert_eq!(mesh.call(Account::message("ada", &Deposit(500))).await?, 500);
+/// # Ok(()) }
+/// ```
 #[doc(alias = "entity", alias = "grain", alias = "virtual_actor")]
 pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     /// The name under which the actors of this type are stored: 1 to 64 bytes of visible text without `/`.
@@ -31,7 +58,7 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     /// that older nodes must not overwrite. They leave a newer state to other nodes.
     const FORMAT: u32 = 0;
 
-    /// Converts a state of a lower format number, which is stored with the next message that succeeds.
+    /// Converts a state of a lower format number, which is stored with the next message that changes it.
     ///
     /// # Errors
     /// The default returns an error. A state is never reset: its messages wait until a node can read it.
@@ -68,31 +95,50 @@ pub trait Handles<M: Job>: DurableActor {
     ) -> impl Future<Output = Result<M::Output, JobError>>;
 }
 
-/// Decodes the state of a record, and upgrades it if necessary.
-pub(super) fn decode<A: DurableActor>(Record { format, state, .. }: &Record) -> Result<A, String> {
-    match format.cmp(&A::FORMAT) {
-        std::cmp::Ordering::Equal => serde_json::from_str(state.get()).map_err(|e| e.to_string()),
-        std::cmp::Ordering::Less => A::upgrade(*format, state.get()).map_err(|e| e.to_string()),
-        std::cmp::Ordering::Greater => {
-            Err(format!("its format {format} is newer than {}", A::FORMAT))
-        }
-    }
-}
-
 /// What a [durable actor](DurableActor) can do besides changing its state.
 pub struct DurableContext<A> {
-    pub(super) job: JobContext,
-    pub(super) key: String,
-    pub(super) timers: BTreeMap<String, JobId>,
-    pub(super) sent: Vec<NewJob>,
+    job: JobContext,
+    pub(super) timers: Timers,
+    pub(super) jobs: Vec<NewJob>,
+    pub(super) signals: Vec<PostSignal>,
     pub(super) is_deleted: bool,
-    pub(super) actor: PhantomData<fn() -> A>,
+    /// The size of the jobs and signals, in the units of a commit.
+    units: usize,
+    actor: PhantomData<fn() -> A>,
+}
+
+impl<A> DurableContext<A> {
+    pub(super) fn new(job: JobContext, timers: Timers, jobs: Vec<NewJob>) -> Self {
+        Self {
+            job,
+            timers,
+            jobs,
+            signals: Vec::new(),
+            is_deleted: false,
+            units: 0,
+            actor: PhantomData,
+        }
+    }
+
+    fn address(&self) -> &str {
+        self.job.0.job.spec.terms.serial.as_deref().unwrap_or_default()
+    }
+
+    fn reserve(&mut self, units: usize) -> Result<(), &'static str> {
+        if self.units + units > BATCH_UNITS_MAX {
+            return Err(
+                "a message can send 4096 jobs and signals, or 4 MiB; send a job that fans out",
+            );
+        }
+        self.units += units;
+        Ok(())
+    }
 }
 
 impl<A: DurableActor> DurableContext<A> {
     /// Returns the key of this actor.
     pub fn key(&self) -> &str {
-        &self.key
+        &self.address()[A::NAME.len() + 1..]
     }
 
     /// Returns the context of the message's job, for its shared data, tenant and metadata. It has no steps.
@@ -100,30 +146,55 @@ impl<A: DurableActor> DurableContext<A> {
         &self.job
     }
 
+    /// Returns the wall-clock time. In a [`TestMesh`](crate::testing::TestMesh), that is the test's clock.
+    pub fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.job.0.extensions.now_ms())
+    }
+
     /// Enqueues a [message](DurableActor::message) or any other job when this message is committed.
     ///
-    /// The job inherits the tenant, the metadata and the trace. An actor cannot await a reply, so let the
-    /// receiver send a message back.
+    /// The job inherits the metadata and the trace, and the tenant unless it names one. If you give it an
+    /// [id](Enqueue::id) that the store already has, nothing is enqueued. An actor cannot await a reply, so
+    /// let the receiver send a message back.
     ///
     /// # Errors
     /// Returns a permanent error if the job is invalid, or has a unique key, a debounce key or
     /// prerequisites. So it does beyond 4,096 jobs per message, where each KiB of arguments counts as one.
     pub fn send<J: Job>(&mut self, job: Enqueue<J>) -> Result<(), JobError> {
         let own = &self.job.0.job.spec;
-        let request = job.into_child(JobId::new(), &own.tenant).descend_from(&own.terms);
+        let request = job.sent_by(&own.tenant).descend_from(&own.terms);
         let refuse =
             |problem: &str| JobError::permanent(format!("cannot send `{}`: {problem}", J::NAME));
         let job = self.job.place(request.into_untyped()).map_err(|error| refuse(&error))?;
-        if self.sent.iter().chain([&job]).map(|it| insert_units(&it.spec)).sum::<usize>()
-            > BATCH_UNITS_MAX
-        {
-            return Err(refuse("a message can send 4096 jobs or 4 MiB; send a job that fans out"));
-        }
-        self.sent.push(job);
+        self.reserve(insert_units(&job.spec)).map_err(refuse)?;
+        self.jobs.push(job);
         Ok(())
     }
 
-    /// Sends `message` to this actor once, after `delay`. This voids an earlier timer with the same `name`.
+    /// Sends a signal to a flow when this message is committed.
+    ///
+    /// A unique key is looked up in this actor's tenant, unless the signal names another. If the flow is
+    /// unknown or has finished, the message still succeeds, and the node logs a warning. If the flow has
+    /// too many unread signals, the message fails and is retried.
+    ///
+    /// # Errors
+    /// Returns a permanent error if the signal is invalid, or the message has sent too much.
+    pub fn signal(&mut self, signal: SendSignal) -> Result<(), JobError> {
+        let refuse =
+            |problem: &str| JobError::permanent(format!("cannot send the signal: {problem}"));
+        let signal = signal
+            .or_tenant(self.job.tenant())
+            .into_post()
+            .map_err(|error| refuse(&error.to_string()))?;
+        self.reserve(1 + signal.payload.len() / 1_024).map_err(refuse)?;
+        self.signals.push(signal);
+        Ok(())
+    }
+
+    /// Sends `message` to this actor once, after `delay`. This replaces an earlier timer with the same `name`.
+    ///
+    /// The timer never fires early. Its message comes after those that were stored before its time, and
+    /// before later ones, even if no node was running then.
     ///
     /// # Errors
     /// Returns a permanent error if the name exceeds 128 bytes or the actor would have over 64 timers.
@@ -138,7 +209,41 @@ impl<A: DurableActor> DurableContext<A> {
     where
         A: Handles<M>,
     {
-        let others = self.timers.len() - usize::from(self.timers.contains_key(name));
+        let timer = Timer::Once(self.schedule(name, millis(delay), message)?);
+        self.timers.0.insert(name.into(), timer);
+        Ok(())
+    }
+
+    /// Sends `message` to this actor every `period`, until the timer `name` is cleared or replaced.
+    ///
+    /// The timer goes on even if one of its messages fails, unlike one that its own message sets again.
+    /// After a delay it fires once, and skips the other ticks that it has missed.
+    ///
+    /// # Errors
+    /// Returns a permanent error if `period` is zero, and otherwise as [`set_timer`](Self::set_timer) does.
+    #[doc(alias = "repeat", alias = "periodic")]
+    pub fn set_interval<M: Job>(
+        &mut self,
+        name: &str,
+        period: Duration,
+        message: &M,
+    ) -> Result<(), JobError>
+    where
+        A: Handles<M>,
+    {
+        let every_ms @ 1.. = millis(period) else {
+            return Err(JobError::permanent(format!(
+                "the period of the timer `{name}` is zero; use at least 1 ms"
+            )));
+        };
+        let timer = Timer::Repeating { message: self.schedule(name, every_ms, message)?, every_ms };
+        self.timers.0.insert(name.into(), timer);
+        Ok(())
+    }
+
+    /// Sends the job of a timer, and returns the id that its message will have.
+    fn schedule<M: Job>(&mut self, name: &str, ms: u64, message: &M) -> Result<JobId, JobError> {
+        let others = self.timers.0.len() - usize::from(self.timers.0.contains_key(name));
         if name.len() > STEP_NAME_BYTES_MAX || others >= TIMERS_MAX {
             return Err(JobError::permanent(format!(
                 "an actor can have {TIMERS_MAX} timers, with names of {STEP_NAME_BYTES_MAX} bytes; \
@@ -146,22 +251,21 @@ impl<A: DurableActor> DurableContext<A> {
             )));
         }
         self.send(
-            Enqueue::new(message).key(address(A::NAME, &self.key)).pinned().run_after(delay),
+            Enqueue::new(message).key(self.address()).pinned().run_after(Duration::from_millis(ms)),
         )?;
-        let timer = Arc::make_mut(&mut self.sent.last_mut().expect("it has been sent").spec);
+        let timer = Arc::make_mut(&mut self.jobs.last_mut().expect("it has been sent").spec);
         timer.origin = timer_origin();
-        self.timers.insert(name.into(), message_of_timer(timer.id));
-        Ok(())
+        Ok(message_of_timer(timer.id))
     }
 
-    /// Returns the names of the timers. A timer whose message has died stays until it is set or cleared.
+    /// Returns the names of the timers that will still fire.
     pub fn timers(&self) -> impl Iterator<Item = &str> {
-        self.timers.keys().map(String::as_str)
+        self.timers.0.keys().map(String::as_str)
     }
 
-    /// Voids a timer, even if its message is already waiting.
+    /// Removes a timer, even if it is already due.
     pub fn clear_timer(&mut self, name: &str) {
-        self.timers.remove(name);
+        self.timers.0.remove(name);
     }
 
     /// Deletes the actor's state and timers when this message is committed. The next message finds a new actor.
@@ -172,10 +276,11 @@ impl<A: DurableActor> DurableContext<A> {
 
 impl<A> fmt::Debug for DurableContext<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DurableContext").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("DurableContext").field("address", &self.address()).finish_non_exhaustive()
     }
 }
 
-pub(super) fn message_of_timer(timer: JobId) -> JobId {
-    timer.child("due")
+/// Rounds up, so that no timer is early.
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -1,13 +1,20 @@
-//! Calls durable actors and reads their state, for `Mesh` and `Client`.
+//! Calls durable actors and reads and encodes their state, for `Mesh` and `Client`.
+
+use std::marker::PhantomData;
 
 use meshwork_actors::admin::Admin;
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::enqueue::EnqueueError;
-use meshwork_protocol::durable::address;
+use meshwork_protocol::durable::roster::{ActorError, ActorVersion};
+use meshwork_protocol::durable::{Decoded, address};
+use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::actor::{DurableActor, decode};
+use super::actor::DurableActor;
+use super::codec::{CodecOf, recover};
 use crate::handler::effects::is_in_actor;
 use crate::outcome::JobFailed;
 
@@ -48,6 +55,34 @@ pub(crate) async fn state<A: DurableActor>(
     tenant: &Tenant,
     key: &str,
 ) -> Result<Option<A>, StateError> {
-    let record = admin.actor(tenant.clone(), &address(A::NAME, key)).await?;
-    record.as_ref().map(decode).transpose().map_err(StateError::NotDecoded)
+    Ok(versioned_state(admin, tenant, key).await?.map(|(state, _)| state))
+}
+
+pub(crate) async fn versioned_state<A: DurableActor>(
+    admin: Admin<'_>,
+    tenant: &Tenant,
+    key: &str,
+) -> Result<Option<(A, ActorVersion)>, StateError> {
+    let stored = admin.actor_state(tenant, &address(A::NAME, key)).await?;
+    let version = ActorVersion::of(&stored);
+    let Some(record) = stored.record else { return Ok(None) };
+    let actor = Decoded::load(&CodecOf::<A>(PhantomData), Some(record));
+    Ok(recover(actor.map_err(StateError::NotDecoded)?.into_state()).map(|state| (state, version)))
+}
+
+/// Refuses to change a state from inside an actor, because that change would not be part of its commit.
+pub(crate) fn may_edit() -> Result<(), ActorError> {
+    if is_in_actor() { Err(ActorError::InActor) } else { Ok(()) }
+}
+
+pub(crate) fn to_json(state: &(impl Serialize + ?Sized)) -> Result<Box<RawValue>, ActorError> {
+    to_raw_value(state).map_err(|error| ActorError::NotJson(error.to_string()))
+}
+
+/// Encodes a state, and checks that a node will read the same one.
+pub(crate) fn encode<A: DurableActor>(state: &A) -> Result<Box<RawValue>, ActorError> {
+    let json = to_json(state)?;
+    let checked =
+        serde_json::from_str::<A>(json.get()).and_then(|_| check_options(state, json.get()));
+    checked.map(|()| json).map_err(|error| ActorError::NotJson(error.to_string()))
 }

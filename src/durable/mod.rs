@@ -1,7 +1,7 @@
-//! Durable actors and singletons, and the turns that actors share with batch handlers.
+//! Durable actors and singletons.
 
 pub(crate) mod actor;
 pub(crate) mod calls;
+pub(crate) mod codec;
 pub(crate) mod message;
 pub(crate) mod singleton;
-pub(crate) mod turns;

@@ -1,14 +1,16 @@
-//! The effects of the durable actor's message that the current task handles.
+//! Keeps the effects of a durable actor's handler inside its commit.
 
-use std::cell::RefCell;
-
-use meshwork_protocol::durable::Handled;
-
-tokio::task_local! {
-    /// The record before a message, and its effects afterwards. This takes them past the middleware.
-    pub(crate) static EFFECTS: RefCell<Handled>;
-}
+use meshwork_actors::durable::stage::DESK;
+use meshwork_protocol::store::StoreError;
 
 pub(crate) fn is_in_actor() -> bool {
-    EFFECTS.try_with(|_| ()).is_ok()
+    DESK.try_with(|_| ()).is_ok()
+}
+
+/// Refuses a job or a signal from inside an actor. It would be sent even if the message fails, and again
+/// each time that the handler runs.
+pub(crate) fn may_send() -> Result<(), StoreError> {
+    let remedy = "an actor's jobs and signals must commit with its state; use DurableContext::send or \
+                  DurableContext::signal";
+    if is_in_actor() { Err(StoreError::Unusable(remedy.into())) } else { Ok(()) }
 }

@@ -4,16 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
+use meshwork_actors::durable::messages::CallActor;
 use meshwork_actors::jobs::batch::{Batch, BatchOfHandler, Tickets};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
-use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
+use meshwork_actors::jobs::enqueue::{
+    Enqueue, EnqueueError, Job, OfHandler, Ticket, UntypedEnqueue,
+};
 use meshwork_actors::store::messages::Call;
+use meshwork_protocol::durable::Reply;
 use meshwork_protocol::store::{ReadPrerequisites, StoreError};
+use tokio::sync::oneshot;
 
 /// What it takes to enqueue on a node. Its handlers find it among what they share.
 #[derive(Clone)]
 pub(crate) struct Enqueuer {
     pub(crate) deque: Addr<DequeOwner>,
+    pub(crate) host: Recipient<CallActor>,
     /// The store, for what became of jobs that others have waited for.
     pub(crate) prerequisites: Recipient<Call<ReadPrerequisites>>,
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
@@ -31,7 +37,25 @@ impl Enqueuer {
         self.deque.send(job).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// The same for a handler of the node, also while that shuts down.
+    /// Offers a job to the host of actors, if it is addressed like a message.
+    pub(crate) async fn call(&self, job: Option<&UntypedEnqueue>) -> Reply {
+        let is_message = |it: &&UntypedEnqueue| {
+            it.pinned
+                && it.key.is_some()
+                && it.key == it.terms.serial
+                && it.checked_debounce().is_ok()
+        };
+        let Some(job) = job.filter(is_message) else { return Reply::Declined };
+        let (caller, reply) = oneshot::channel();
+        match self.host.try_send(CallActor(job.clone(), caller)) {
+            Ok(()) => {}
+            Err(SendError::Full(call)) => drop(self.host.send(call).await),
+            Err(SendError::Closed(_)) => return Reply::Declined,
+        }
+        reply.await.unwrap_or(Reply::Failed(StoreError::Stopped))
+    }
+
+    /// The same as `enqueue` for a handler of the node, also while that shuts down.
     pub(crate) async fn enqueue_of_handler<J: Job>(
         &self,
         job: Enqueue<J>,
@@ -75,7 +99,7 @@ impl Enqueuer {
     /// Returns the affinity and the job of a request that is inserted in a transaction.
     pub(crate) fn place(
         &self,
-        request: meshwork_actors::jobs::enqueue::UntypedEnqueue,
+        request: UntypedEnqueue,
     ) -> (meshwork_protocol::id::NodeId, meshwork_protocol::job::JobSpec) {
         use meshwork_actors::runtime::clock::unix_ms;
 

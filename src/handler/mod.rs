@@ -5,6 +5,7 @@ pub(crate) mod asynchronous;
 pub(crate) mod blocking;
 mod children;
 pub(crate) mod chunk;
+pub(crate) mod chunk_turns;
 pub(crate) mod effects;
 pub(crate) mod enqueuer;
 mod error;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
-use meshwork_actors::jobs::runner::Attempt;
+use meshwork_actors::jobs::runner::{Attempt, Extensions};
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::limits::RESULT_BYTES_MAX;
@@ -70,6 +71,14 @@ impl<T> Data<T> {
     /// Wraps a value, so that a test can call a handler directly.
     pub fn new(value: T) -> Self {
         Self(Arc::new(value))
+    }
+}
+
+impl<T: Send + Sync + 'static> Data<T> {
+    /// Looks the value up in a node's data, including the values that were provided later.
+    pub(crate) fn find(extensions: &Extensions) -> Option<Self> {
+        let late = || extensions.get::<LateData>()?.0.borrow().get();
+        extensions.get().or_else(late).map(Self)
     }
 }
 
@@ -137,8 +146,7 @@ impl JobContext {
     /// Values are registered with [`MeshBuilder::data`](crate::MeshBuilder::data) or
     /// [`Mesh::provide`](crate::Mesh::provide).
     pub fn data<T: Send + Sync + 'static>(&self) -> Option<Data<T>> {
-        let late = || self.0.extensions.get::<LateData>()?.0.borrow().get();
-        self.0.extensions.get().or_else(late).map(Data)
+        Data::find(&self.0.extensions)
     }
 
     /// Returns the job's id, which is the same for every attempt.
@@ -316,10 +324,7 @@ impl JobContext {
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {
-        if effects::is_in_actor() {
-            let remedy = "an actor's jobs must commit with its state; use DurableContext::send";
-            return Err(StoreError::Unusable(remedy.into()));
-        }
+        effects::may_send()?;
         self.placer()
     }
 

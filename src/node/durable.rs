@@ -1,22 +1,25 @@
-//! The methods of `MeshBuilder` and `Mesh` for batch handlers, durable actors and singletons.
+//! The methods of `MeshBuilder` and `Mesh` for batch handlers and durable actors.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
-use meshwork_actors::request::enqueue::{Enqueue, Job};
+use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_protocol::durable::Reply;
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::job::Recorded;
 
 use super::builder::MeshBuilder;
 use super::handle::mesh::Mesh;
-use super::lifecycle::registrations::Registration;
+use super::lifecycle::registrations::{Group, Registration};
 use crate::durable::actor::{DurableActor, Handles};
 use crate::durable::calls::{CallError, StateError, may_await, state};
+use crate::durable::codec::CodecOf;
 use crate::durable::message::MessageRunner;
-use crate::durable::turns::Group;
+use crate::handler::DataType;
 use crate::handler::chunk::{ChunkHandler, ChunkRunner};
 use crate::handler::options::JobOptions;
+use crate::outcome::Outcome;
 
 impl MeshBuilder {
     /// Registers a batch handler, which receives several jobs in one call.
@@ -89,62 +92,37 @@ impl MeshBuilder {
             limits,
             needs,
         };
-        self.program.handlers.add_grouped(job, Group::Actor(A::NAME));
-        self
-    }
-
-    /// Runs an actix actor on one of the nodes that register this `name` at a time.
-    ///
-    /// `create` gets a fencing token, which is greater for each start. The actor is created again if it
-    /// stops or panics, and moves when its node shuts down or loses its lease. It runs on a handlers'
-    /// thread, without a slot. A second registration of a name replaces the first.
-    ///
-    /// The actor is polled only while its node's lease is valid, and once more to stop it. Two can still
-    /// overlap if a process is paused during a poll, or if the database loses commits. So send the token
-    /// with each external write, and let the receiver refuse lower ones.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// struct FeedReader { token: u64 }
-    /// impl actix::Actor for FeedReader { type Context = actix::Context<Self>; }
-    ///
-    /// let node = meshwork::Mesh::builder("worker-1").singleton("feed", |token| FeedReader { token });
-    /// ```
-    #[doc(alias = "leader_election")]
-    pub fn singleton<A: Actor<Context = Context<A>>>(
-        mut self,
-        name: &str,
-        create: impl Fn(u64) -> A + Send + 'static,
-    ) -> Self {
-        let run = move |token| -> futures_util::future::LocalBoxFuture<'static, ()> {
-            let actor = Context::new().into_future(create(token));
-            // An actor stops when nobody has its address.
-            let address = actor.address();
-            Box::pin(async move {
-                actor.await;
-                drop(address);
-            })
-        };
-        self.program.singletons.insert(name.into(), Box::new(run));
+        let group = Group::Actor(A::NAME, DataType::of::<A>(), Arc::new(CodecOf::<A>(PhantomData)));
+        self.program.handlers.add_grouped(job, group);
         self
     }
 }
 
 impl Mesh {
-    /// Enqueues a [message](DurableActor::message) or any other job, and waits for its result.
+    /// Sends a [message](DurableActor::message) or enqueues any other job, and waits for its result.
+    ///
+    /// A message goes straight to the node that has its actor, and is stored together with its result. It
+    /// needs no slot, so a job's handler can call an actor too. If it fails or takes over a second, it is
+    /// stored like an enqueued one. Until then, it cannot be looked up or cancelled.
     ///
     /// # Errors
     /// Returns a [`CallError`] if the job is refused or does not succeed, or if the caller is a durable
     /// actor. After an error of the store or the node, call again with a clone of `job`, which has the same
-    /// id and so is not applied twice.
+    /// id and so is not applied twice. The id of a message is remembered for at least ten minutes.
     ///
     /// # Cancel safety
     /// Dropping the future does not cancel the job.
     #[doc(alias = "ask")]
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
-        let ticket = self.enqueue(job).await?;
+        let ticket = match self.enqueuer().call(job.request()).await {
+            Reply::Done(result) => {
+                return Ok(Outcome::try_from(Recorded::Succeeded(result))?.into_result()?);
+            }
+            Reply::Stored => Ticket::of(job.into_untyped()?.id),
+            Reply::Declined => self.enqueue(job).await?,
+            Reply::Failed(error) => return Err(EnqueueError::Store(error).into()),
+        };
         Ok(self.outcome(&ticket).await?.into_result()?)
     }
 

@@ -24,6 +24,7 @@ mod lifecycle;
 mod overview;
 #[cfg(feature = "periodic")]
 mod schedules;
+mod singletons;
 mod tasks;
 
 pub use builder::MeshBuilder;
@@ -57,3 +58,4 @@ pub use schedules::{
     error::ScheduleChangeError,
     status::ScheduleStatus,
 };
+pub use singletons::{Singleton, SingletonContext};

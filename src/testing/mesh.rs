@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use meshwork_actors::durable::stage::Stage;
 use meshwork_actors::jobs::attempt::attempted;
 use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::runner::TestClock;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
+use meshwork_protocol::durable::Host;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
@@ -24,9 +26,10 @@ use meshwork_protocol::store::{
 };
 
 use crate::client::Client;
-use crate::handler::steps::store::StepStore;
+use crate::handler::steps::store::{StepStore, UnderTest};
 use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
 use crate::outcome::Outcome;
+use crate::testing::actors;
 use crate::testing::context::{ContextBuilder, attempt};
 use crate::wiring::placement::Placement;
 
@@ -104,6 +107,21 @@ pub struct Drained {
     pub dead: Vec<String>,
     /// The error messages of attempts whose flows have [halted](crate::JobContext::compensate).
     pub halted: Vec<String>,
+}
+
+impl Drained {
+    fn add(&mut self, end: Disposition) {
+        match end {
+            Disposition::Succeeded(_) => self.succeeded += 1,
+            Disposition::RetryAfter { error, .. } => self.retried.push(error),
+            Disposition::GivenUp { error, delay: HALT_DELAY } => self.halted.push(error),
+            Disposition::Snoozed { reason, .. } | Disposition::GivenUp { error: reason, .. } => {
+                self.snoozed.push(reason);
+            }
+            Disposition::Dead(error) | Disposition::Interrupted(error) => self.dead.push(error),
+            Disposition::Cancelled => {}
+        }
+    }
 }
 
 impl TestMesh {
@@ -190,30 +208,35 @@ impl TestMesh {
     /// # Panics
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
     pub async fn drain(&self) -> Drained {
-        let mut drained = Drained::default();
-        for _ in 0..DRAIN_ATTEMPTS_MAX {
+        let (mut drained, mut left) = (Drained::default(), DRAIN_ATTEMPTS_MAX);
+        while left > 0 {
             let claim =
                 ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: Arc::default() };
             let Some(job) = self.ask(claim).await.pop() else { return drained };
-            match self.run(job, &mut drained).await {
-                Some(Disposition::Succeeded(_)) => drained.succeeded += 1,
-                Some(Disposition::RetryAfter { error, .. }) => drained.retried.push(error),
-                Some(Disposition::GivenUp { error, delay: HALT_DELAY }) => {
-                    drained.halted.push(error);
-                }
-                Some(
-                    Disposition::Snoozed { reason, .. }
-                    | Disposition::GivenUp { error: reason, .. },
-                ) => drained.snoozed.push(reason),
-                Some(Disposition::Dead(error) | Disposition::Interrupted(error)) => {
-                    drained.dead.push(error);
-                }
-                _ => {}
-            }
+            let ends = match self.runners.host.types.contains_key(&job.spec.handler) {
+                true => self.run_actors(job, left).await,
+                false => Vec::from_iter(self.run(job, &mut drained).await),
+            };
+            left = left.saturating_sub(ends.len().max(1));
+            ends.into_iter().for_each(|end| drained.add(end));
         }
         panic!(
             "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
         );
+    }
+
+    async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {
+        let Runners { handlers, extensions, host, host_store, codecs, .. } = &self.runners;
+        let stage = Stage {
+            node: self.mesh.id().clone(),
+            codecs: codecs.clone(),
+            handlers: handlers.clone(),
+            hooks: Arc::default(),
+            extensions: extensions.with(UnderTest),
+            cancel_grace: Duration::ZERO,
+        };
+        let host = Host::new(self.owner.clone(), host.clone(), fastrand::u64(..));
+        Box::pin(actors::run(host, (host_store, &stage), job, max)).await
     }
 
     async fn run(&self, job: ClaimedJob, drained: &mut Drained) -> Option<Disposition> {

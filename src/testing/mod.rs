@@ -6,6 +6,7 @@
 //! | enqueuing, retries, delays and dependencies | [`TestMesh`], which runs jobs on demand with a simulated clock |
 //! | several nodes on an unreliable network | [`LinkTable`] |
 
+mod actors;
 mod context;
 mod links;
 mod mesh;

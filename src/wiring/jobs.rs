@@ -56,7 +56,7 @@ impl Recipients {
         transmit: &Recipient<Transmit>,
         steals: bool,
     ) -> Self {
-        let UnstartedNode { overseer, membership, jobs } = to;
+        let UnstartedNode { overseer, membership, jobs, durable, .. } = to;
         let hints = |w: &mut Wiring, from| {
             let transmit = w.given(from, membership.socket.name(), transmit);
             Hints::new(
@@ -78,11 +78,20 @@ impl Recipients {
                     finish: w.given("LeaseKeeper", STORE, &store.finish),
                     register: w.given("LeaseKeeper", STORE, &store.register),
                 },
-                cancel: w.recipient("LeaseKeeper", &jobs.executor),
-                cancelled: w.recipient("LeaseKeeper", &jobs.executor),
+                cancel: [
+                    w.recipient("LeaseKeeper", &jobs.executor),
+                    w.recipient("LeaseKeeper", &durable.host),
+                ],
+                cancelled: [
+                    w.recipient("LeaseKeeper", &jobs.executor),
+                    w.recipient("LeaseKeeper", &durable.host),
+                ],
                 clear: w.recipient("LeaseKeeper", &jobs.deque),
-                audit_deque: w.recipient("LeaseKeeper", &jobs.deque),
-                audit_executor: w.recipient("LeaseKeeper", &jobs.executor),
+                audit: [
+                    w.recipient("LeaseKeeper", &jobs.deque),
+                    w.recipient("LeaseKeeper", &jobs.executor),
+                    w.recipient("LeaseKeeper", &durable.host),
+                ],
                 disown: w.recipient("LeaseKeeper", &jobs.executor),
                 push: w.recipient("LeaseKeeper", &jobs.deque),
                 forget: w.recipient("LeaseKeeper", &jobs.stealer),
@@ -115,6 +124,7 @@ impl Recipients {
                 find_work: steals.then(|| w.recipient("DequeOwner", &jobs.stealer)),
                 events: w.recipient("DequeOwner", &jobs.collector),
                 failed: w.recipient("DequeOwner", &jobs.lease_keeper),
+                news: w.recipient("DequeOwner", &durable.host),
                 hints: hints(w, "DequeOwner"),
             },
             stealer: stealer::Recipients {
@@ -132,6 +142,7 @@ impl Recipients {
             listener: steal_listener::Recipients {
                 surrender: w.recipient("StealListener", &jobs.deque),
                 settle: w.recipient("StealListener", &jobs.deque),
+                attach: w.recipient("StealListener", &to.courier),
             },
             executor: tenant_executor::Recipients {
                 store: tenant_executor::StoreRecipients {

@@ -4,6 +4,8 @@
 //! Every recipient given to an actor is noted in a [`record`]. A test compares that record with the
 //! actor tables in docs/internals/runtime.md.
 
+mod courier;
+mod durable;
 mod jobs;
 mod membership;
 pub(crate) mod node;
@@ -12,4 +14,5 @@ pub(crate) mod passes;
 pub(crate) mod placement;
 pub(crate) mod record;
 mod shared;
+pub(crate) mod singletons;
 mod unstarted;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
+use meshwork_actors::durable::actor_host::StoreRecipients;
+use meshwork_actors::durable::stage::{Codecs, Stage};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
     AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer, ReadExclusions,
@@ -21,7 +23,9 @@ use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::runtime::overseer::{Overseer, Seeding, StopReason};
 use meshwork_actors::runtime::start::{Death, Deaths, Running};
+use meshwork_actors::singletons::messages::{AwaitSingletons, CallSingleton};
 use meshwork_actors::store::messages::{Call, Close, StoreHandle};
+use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::{
@@ -33,6 +37,8 @@ use tokio::sync::{mpsc, watch};
 use crate::handler::enqueuer::Enqueuer;
 use crate::handler::steps::store::StepStore;
 use crate::links::Links;
+use crate::wiring::courier;
+use crate::wiring::durable::{self, Durable};
 use crate::wiring::jobs::{self, Jobs};
 use crate::wiring::membership::{self, Membership};
 #[cfg(target_os = "linux")]
@@ -40,6 +46,7 @@ use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{STORE, Wiring, WiringRecord};
 use crate::wiring::shared::Shared;
+use crate::wiring::singletons::Singletons;
 use crate::wiring::unstarted::UnstartedNode;
 
 pub(crate) use crate::wiring::jobs::{Machines as JobMachines, Setup as JobSetup};
@@ -64,6 +71,9 @@ pub(crate) struct Parts {
     pub(crate) membership: membership::Machines,
     pub(crate) jobs: jobs::Machines,
     pub(crate) setup: jobs::Setup,
+    pub(crate) host: HostConfig,
+    pub(crate) codecs: Arc<Codecs>,
+    pub(crate) singletons: Singletons,
     /// Where actors report their end, the store's included.
     pub(crate) deaths: Deaths,
     pub(crate) reports: mpsc::UnboundedReceiver<Death>,
@@ -89,6 +99,9 @@ pub(crate) struct Wired {
     pub(crate) ring_keeper: Addr<RingKeeper>,
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) enqueuer: Enqueuer,
+    /// The store as the host of actors sees it.
+    pub(crate) host_store: StoreRecipients,
+    pub(crate) singletons: Recipient<CallSingleton>,
     pub(crate) collector: Addr<ResultCollector>,
     pub(crate) table: Arc<ArcSwap<MemberTable>>,
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
@@ -106,10 +119,12 @@ pub(crate) struct Wired {
 pub(crate) struct DrainRecipients {
     pub(crate) close_stealer: Recipient<CloseStealer>,
     pub(crate) close_deque: Recipient<CloseDeque>,
-    pub(crate) await_idle: Recipient<AwaitIdle>,
-    pub(crate) cancel: Recipient<CancelAll>,
+    /// `TenantExecutor` and `ActorHost`.
+    pub(crate) await_idle: [Recipient<AwaitIdle>; 2],
+    pub(crate) cancel: [Recipient<CancelAll>; 2],
     #[cfg(target_os = "linux")]
     pub(crate) stop_workers: Option<Recipient<StopWorkers>>,
+    pub(crate) await_singletons: Recipient<AwaitSingletons>,
     pub(crate) leave: Recipient<Leave>,
     pub(crate) release: Recipient<Call<Release>>,
     pub(crate) foretell: Recipient<Call<Foretell>>,
@@ -161,7 +176,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     if let Some(name) = parts.own_store {
         w.own_store(name);
     }
-    let unstarted = UnstartedNode::new(w, arbiters.tenants.len());
+    let unstarted = UnstartedNode::new(w, arbiters);
     #[cfg(target_os = "linux")]
     let passes = parts
         .passes
@@ -182,14 +197,25 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let steals = parts.setup.stealing;
     let membership = membership::Recipients::new(w, &unstarted, &transmit);
     let jobs = jobs::Recipients::new(w, &unstarted, &shared, &store, &transmit, steals);
+    let durable = durable::Recipients::new(w, &unstarted, &store);
+    let host_store = durable.host.store.clone();
+    let courier = courier::connect(w, &unstarted, &shared);
+    let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
         close_stealer: w.recipient("Drain", &unstarted.jobs.stealer),
         close_deque: w.recipient("Drain", &unstarted.jobs.deque),
-        await_idle: w.recipient("Drain", &unstarted.jobs.executor),
-        cancel: w.recipient("Drain", &unstarted.jobs.executor),
+        await_idle: [
+            w.recipient("Drain", &unstarted.jobs.executor),
+            w.recipient("Drain", &unstarted.durable.host),
+        ],
+        cancel: [
+            w.recipient("Drain", &unstarted.jobs.executor),
+            w.recipient("Drain", &unstarted.durable.host),
+        ],
         #[cfg(target_os = "linux")]
         stop_workers: passes.as_ref().map(|passes| w.recipient("Drain", passes.worker())),
+        await_singletons: w.recipient("Drain", &unstarted.singletons),
         leave: w.recipient("Drain", &unstarted.membership.members),
         release: w.given("Drain", STORE, &store.release),
         foretell: w.given("Drain", STORE, &store.foretell),
@@ -221,10 +247,12 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
     let round_trips = unstarted.membership.prober.addr().recipient();
     let pause_stealer = unstarted.jobs.stealer.addr().recipient();
+    let singletons = unstarted.singletons.addr().recipient();
     let set_keyring = unstarted.membership.socket.addr().recipient();
     let (deque, collector) = (unstarted.jobs.deque.addr(), unstarted.jobs.collector.addr());
     let enqueuer = Enqueuer {
         deque: deque.clone(),
+        host: unstarted.durable.host.addr().recipient(),
         prerequisites: store.prerequisites.clone(),
         identity: shared.identity.clone(),
         ring: shared.ring.clone(),
@@ -241,6 +269,21 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     running.push(unstarted.overseer.start(&arbiters.control, &deaths, move |_| {
         Overseer::new(stop_sender, seeding_sender, drain_sender, reports, register_again)
     }));
+    running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
+    let durable = Durable {
+        unstarted: unstarted.durable,
+        recipients: durable,
+        config: parts.host,
+        stage: Stage {
+            node: shared.identity.node.clone(),
+            codecs: parts.codecs,
+            handlers: parts.setup.handlers.clone(),
+            hooks: parts.setup.hooks.clone(),
+            extensions: extensions.clone(),
+            cancel_grace: parts.setup.cancel_grace,
+        },
+        max_attempts: parts.setup.max_attempts.clone(),
+    };
     let jobs = Jobs {
         unstarted: unstarted.jobs,
         recipients: jobs,
@@ -255,6 +298,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "passes need Linux"))]
     let (passes, lease_keeper) =
         jobs.start(w, arbiters, &deaths, &shared, &mut running, start_passes);
+    durable.start(w, arbiters, &deaths, &shared, &mut running);
+    running.push(unstarted.singletons.start(&arbiters.work, &deaths, router));
     let membership = Membership {
         unstarted: unstarted.membership,
         recipients: membership,
@@ -281,6 +326,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         ring_keeper,
         deque,
         enqueuer,
+        host_store,
+        singletons,
         collector,
         table,
         ring,

@@ -13,6 +13,7 @@ use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
 /// | `control` | time-critical work, such as failure detection and lease renewal |
 /// | `work` | the deque (the node's local run queue), prefetching and work stealing |
 /// | `tenant-0`, `tenant-1`, ... | async job handlers; there is one per CPU, plus one |
+/// | `actors-0`, `actors-1`, ... | the handlers of durable actors, if the node has any; as many again |
 /// | `store` | the embedded store |
 ///
 /// # Examples
@@ -71,6 +72,7 @@ impl Placement {
     }
 
     /// Adds `arbiter` to the arbiters that run async job handlers. Call this repeatedly to add several.
+    /// They then also run the handlers of durable actors.
     #[must_use]
     pub fn tenant(mut self, arbiter: ArbiterHandle) -> Self {
         self.tenants.push(arbiter);
@@ -106,6 +108,9 @@ pub(crate) struct Arbiters {
     pub(crate) work: ArbiterHandle,
     /// At least one.
     pub(crate) tenants: Vec<ArbiterHandle>,
+    /// At least one. They are those of the tenants if the node has not made its own.
+    pub(crate) actors: Vec<ArbiterHandle>,
+    has_own_for_actors: bool,
     pub(crate) store: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
     own: Own,
@@ -130,12 +135,12 @@ impl Arbiters {
         }
         placement.tenants = placement.work.iter().cloned().collect();
         placement.store.clone_from(&placement.work);
-        let mut arbiters = Self::new(&placement)?;
+        let mut arbiters = Self::new(&placement, false)?;
         arbiters.own.0.append(&mut own.0);
         Ok(arbiters)
     }
 
-    pub(crate) fn new(placement: &Placement) -> std::io::Result<Self> {
+    pub(crate) fn new(placement: &Placement, has_actors: bool) -> std::io::Result<Self> {
         let mut own = Own::default();
         let mut place = |given: Option<&ArbiterHandle>| match given {
             Some(arbiter) => Ok(arbiter.clone()),
@@ -155,8 +160,14 @@ impl Arbiters {
             let n = n.clamp(1, TENANT_ARBITERS_MAX);
             tenants = (0..n).map(|_| place(None)).collect::<Result<_, _>>()?;
         }
+        // A job that keeps its thread busy must not delay a call.
+        let has_own_for_actors = has_actors && placement.tenants.is_empty();
+        let shared = tenants.iter().take(if has_actors { usize::MAX } else { 1 });
+        let actors = shared
+            .map(|it| place((!has_own_for_actors).then_some(it)))
+            .collect::<Result<_, _>>()?;
         let store = place(placement.store.as_ref())?;
-        Ok(Self { control, work, tenants, store, own })
+        Ok(Self { control, work, tenants, actors, has_own_for_actors, store, own })
     }
 
     /// Those that nothing may block, each by its name. A database takes its time: the lease, which it
@@ -164,10 +175,12 @@ impl Arbiters {
     pub(crate) fn unblocked(&self) -> Vec<(String, ArbiterHandle)> {
         let tenants = self.tenants.iter().enumerate();
         let tenants = tenants.map(|(n, arbiter)| (format!("tenant-{n}"), arbiter.clone()));
+        let actors = self.actors.iter().filter(|_| self.has_own_for_actors).enumerate();
         [("control", &self.control), ("work", &self.work)]
             .map(|(name, arbiter)| (name.to_owned(), arbiter.clone()))
             .into_iter()
             .chain(tenants)
+            .chain(actors.map(|(n, arbiter)| (format!("actors-{n}"), arbiter.clone())))
             .collect()
     }
 

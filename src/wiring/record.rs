@@ -15,6 +15,8 @@ pub(super) const CONTROL: &str = "control";
 pub(super) const WORK: &str = "work";
 /// The arbiters of handlers, counted from 0.
 pub(super) const TENANT: &str = "tenant-n";
+/// The arbiters of durable actors, counted from 0.
+pub(super) const ACTORS: &str = "actors-n";
 
 /// The arbiter of an embedded store.
 const STORE_ARBITER: &str = "store";

@@ -3,6 +3,8 @@
 //! Actors that send messages to each other can therefore receive each other's addresses at construction,
 //! with no second initialization step.
 
+use meshwork_actors::durable::actor_host::ActorHost;
+use meshwork_actors::durable::actor_shard::ActorShard;
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::lease_keeper::LeaseKeeper;
 use meshwork_actors::jobs::result_collector::ResultCollector;
@@ -16,13 +18,24 @@ use meshwork_actors::membership::ring_keeper::RingKeeper;
 use meshwork_actors::membership::swim_prober::SwimProber;
 use meshwork_actors::runtime::overseer::Overseer;
 use meshwork_actors::runtime::start::Unstarted;
+use meshwork_actors::singletons::SingletonRouter;
+use meshwork_actors::transport::courier::Courier;
 
-use crate::wiring::record::{CONTROL, TENANT, WORK, Wiring};
+use crate::wiring::placement::Arbiters;
+use crate::wiring::record::{ACTORS, CONTROL, TENANT, WORK, Wiring};
 
 pub(super) struct UnstartedNode {
     pub(super) overseer: Unstarted<Overseer>,
     pub(super) membership: Membership,
     pub(super) jobs: Jobs,
+    pub(super) durable: Durable,
+    pub(super) courier: Unstarted<Courier>,
+    pub(super) singletons: Unstarted<SingletonRouter>,
+}
+
+pub(super) struct Durable {
+    pub(super) host: Unstarted<ActorHost>,
+    pub(super) shards: Vec<Unstarted<ActorShard>>,
 }
 
 pub(super) struct Membership {
@@ -44,8 +57,7 @@ pub(super) struct Jobs {
 }
 
 impl UnstartedNode {
-    /// With this number of shards, at least 1.
-    pub(super) fn new(w: &mut Wiring, shards: usize) -> Self {
+    pub(super) fn new(w: &mut Wiring, arbiters: &Arbiters) -> Self {
         Self {
             overseer: w.actor("Overseer", CONTROL, 64),
             membership: Membership {
@@ -61,8 +73,14 @@ impl UnstartedNode {
                 stealer: w.actor("Stealer", WORK, 256),
                 listener: w.actor("StealListener", WORK, 16),
                 executor: w.actor("TenantExecutor", WORK, 1_024),
-                shards: w.actors("TenantShard", TENANT, 1_024, shards),
+                shards: w.actors("TenantShard", TENANT, 1_024, arbiters.tenants.len()),
             },
+            durable: Durable {
+                host: w.actor("ActorHost", WORK, 4_096),
+                shards: w.actors("ActorShard", ACTORS, 1_024, arbiters.actors.len()),
+            },
+            courier: w.actor("Courier", WORK, 1_024),
+            singletons: w.actor("SingletonRouter", WORK, 1_024),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Durable actors and singletons, in a `TestMesh` and on real nodes.
+//! Durable actors, in a `TestMesh` and on real nodes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,11 +6,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{DurableActor, DurableContext, Handles, MeshBuilder, StateError, Tenant};
+use meshwork::{
+    DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, StateError, Tenant,
+};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::waits::{HOUR, Log, shared_store};
+use crate::waits::{Flow, HOUR, Paid, shared_store};
 
 /// A text, in the format `V`. Only format 1 has an upgrade.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,14 +30,14 @@ impl<const V: u32> DurableActor for Text<V> {
 
 /// Words that are commands, or else are appended. The reply is the new text.
 #[derive(Serialize, Deserialize)]
-struct Edit(String);
+pub(crate) struct Edit(String);
 
 impl Job for Edit {
     const NAME: &'static str = "edit";
     type Output = String;
 }
 
-fn edit(key: &str, words: &str) -> Enqueue<Edit> {
+pub(crate) fn edit(key: &str, words: &str) -> Enqueue<Edit> {
     <Text>::message(key, &Edit(words.into()))
 }
 
@@ -49,6 +51,14 @@ impl<const V: u32> Handles<Edit> for Text<V> {
             match word {
                 "send" => cx.send(edit("other", cx.key()))?,
                 "timer" => cx.set_timer("t", HOUR, &Edit("!".into()))?,
+                "second" => cx.set_timer("u", HOUR / 2, &Edit("?".into()))?,
+                "every" => cx.set_interval("t", HOUR, &Edit("even".into()))?,
+                "timers" => self.0 = cx.timers().collect(),
+                "now" => self.0 = format!("{:?}", cx.now()),
+                "signal" => cx.signal(SendSignal::to_unique::<Flow>("order", &Paid(7)))?,
+                "once" => cx.send(edit("other", "1").id(JobId::from_parts(1, [1; 10])))?,
+                "shared" => cx.send(edit("other", "2").tenant("default"))?,
+                "escape" => _ = cx.job().mesh()?.enqueue(edit("other", "x")).await?,
                 "clear" => cx.clear_timer("t"),
                 "delete" => cx.delete(),
                 "grow" => self.0 = "x".repeat(1 << 20),
@@ -68,7 +78,7 @@ impl<const V: u32> Handles<Edit> for Text<V> {
     }
 }
 
-fn node<const V: u32>(name: &str) -> MeshBuilder {
+pub(crate) fn node<const V: u32>(name: &str) -> MeshBuilder {
     Mesh::builder(name).bind("127.0.0.1:0").actor::<Text<V>, Edit>()
 }
 
@@ -97,6 +107,7 @@ async fn a_message_that_fails_changes_and_sends_nothing_and_the_key_goes_on() {
         ("grow", "split the actor"),
         ("sleep", "steps"),
         ("enqueue", "DurableContext::send"),
+        ("escape", "DurableContext::send"),
         ("call", "actor"),
     ] {
         let bad = edit("k", &format!("b send timer {fault}")).max_attempts(1);
@@ -123,11 +134,103 @@ async fn a_timer_fires_once_blocks_nothing_and_is_void_once_replaced() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
     assert_eq!(after(&test, &[], 99 * HOUR).await.unwrap(), "a!");
-    // The timer's message is enqueued before these run.
+    // The timer is due before these run, but after they were stored.
     for (void, expected) in [("clear", Some("a!")), ("timer", Some("a!")), ("delete", None)] {
         after(&test, &["timer"], Duration::ZERO).await;
         assert_eq!(after(&test, &[void], HOUR).await.as_deref(), expected);
     }
+}
+
+#[actix::test]
+async fn overdue_timers_and_messages_run_in_the_order_of_their_times() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    for priority in [-1, 1] {
+        after(&test, &["delete", "timer second"], Duration::ZERO).await;
+        for word in ["a", "b", "c", "d"] {
+            test.advance(HOUR / 3);
+            test.mesh().enqueue(edit("k", word).priority(priority)).await.unwrap();
+        }
+        assert_eq!(after(&test, &[], HOUR).await.unwrap(), "a?b!cd");
+    }
+}
+
+#[actix::test]
+async fn only_timers_that_will_fire_are_listed_and_stored() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    for _ in 0..3 {
+        assert_eq!(
+            after(&test, &["timer timer", "timer second", "timers"], Duration::ZERO).await.unwrap(),
+            "tu"
+        );
+    }
+    assert_eq!(after(&test, &[], HOUR / 2 - Duration::from_millis(1)).await.unwrap(), "tu");
+    let timer = test.assert_enqueued(&Edit("!".into())).await;
+    test.mesh().cancel_all(vec![timer.id]).await.unwrap();
+    assert_eq!(after(&test, &["timers"], Duration::ZERO).await.unwrap(), "u");
+    after(&test, &["timer", "delete"], Duration::ZERO).await;
+    assert!(test.enqueued::<Edit>().await.is_empty());
+}
+
+#[actix::test]
+async fn a_repeating_timer_survives_its_dead_messages_and_keeps_its_rhythm() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    after(&test, &["a every"], Duration::ZERO).await;
+    test.advance(HOUR);
+    assert_eq!(test.drain().await.dead, ["odd"]);
+    assert_eq!(after(&test, &["b"], 3 * HOUR + HOUR / 4).await.unwrap(), "abeven");
+    assert_eq!(test.assert_enqueued(&Edit("even".into())).await.due_in, Some(HOUR * 3 / 4));
+    assert_eq!(after(&test, &["clear"], HOUR).await.unwrap(), "abeven");
+    assert!(test.enqueued::<Edit>().await.is_empty());
+}
+
+#[actix::test]
+async fn sent_jobs_keep_their_id_and_tenant() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    assert_eq!(after(&test, &["once once", "once"], HOUR).await, None, "sending changes no state");
+    test.mesh().enqueue(edit("k", "send shared").tenant("acme")).await.unwrap();
+    after(&test, &["once"], HOUR).await;
+    assert_eq!(text(test.mesh(), "other").await.unwrap(), "12");
+}
+
+#[actix::test]
+async fn an_actor_signals_a_flow_of_its_tenant_and_reads_the_clock_of_the_test() {
+    let flow = async |Flow, cx: JobContext| {
+        Ok(format!("{:?}", cx.receive::<Paid>("paid", 9 * HOUR).await?))
+    };
+    let test = TestMesh::start(node::<0>("a").job(flow)).await.unwrap();
+    let order =
+        test.mesh().enqueue(Enqueue::new(&Flow).unique("order").tenant("acme")).await.unwrap();
+    test.mesh().enqueue(edit("k", "signal panic").tenant("acme")).await.unwrap();
+    assert_eq!(after(&test, &["signal now"], HOUR).await.unwrap(), format!("{:?}", test.now()));
+    assert_eq!(test.outcome(&order).await, None);
+    test.mesh().enqueue(edit("k", "signal").tenant("acme")).await.unwrap();
+    test.drain().await;
+    assert_eq!(test.outcome(&order).await, Some(Outcome::Succeeded("Some(Paid(7))".into())));
+}
+
+#[actix::test]
+async fn a_state_that_json_would_change_fails_only_its_message() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Gauge(Vec<Option<f64>>);
+    impl DurableActor for Gauge {
+        const NAME: &'static str = "text";
+    }
+    impl Handles<Edit> for Gauge {
+        async fn handle(
+            &mut self,
+            it: Edit,
+            _: &mut DurableContext<Self>,
+        ) -> Result<String, JobError> {
+            self.0.push(it.0.parse().ok());
+            Ok(it.0)
+        }
+    }
+    let test = TestMesh::start(Mesh::builder("a").actor::<Gauge, Edit>()).await.unwrap();
+    test.mesh().enqueue_all(["1", "NaN", "none"].map(|it| edit("k", it))).await.unwrap();
+    let dead = test.drain().await.dead;
+    assert!(dead.len() == 1 && dead[0].contains("becomes `None`"), "{dead:?}");
+    let gauge = test.mesh().actor_state::<Gauge>(&Tenant::default_tenant(), "k").await;
+    assert_eq!(gauge.unwrap().unwrap().0, [Some(1.0), None]);
 }
 
 #[actix::test]
@@ -187,44 +290,4 @@ async fn a_state_is_upgraded_and_an_unreadable_one_holds_its_messages() {
         assert_eq!(new.call(job).await.as_deref(), Ok(reply));
         tokio::join!(old.shutdown(HOUR), new.shutdown(HOUR));
     }
-}
-
-/// Logs its token when it starts and when it is dropped. The first one panics.
-struct Reader(u64, Log);
-
-impl actix::Actor for Reader {
-    type Context = actix::Context<Self>;
-
-    fn started(&mut self, _: &mut Self::Context) {
-        self.1.add(&self.0.to_string());
-        assert!(self.1.add("started") > 1);
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.1.add(&self.0.to_string());
-    }
-}
-
-#[actix::test]
-async fn a_singleton_restarts_and_moves_without_overlap_under_rising_tokens() {
-    let (store, log) = (shared_store(), Log::default());
-    let start = async |name| {
-        let log = log.clone();
-        let node = node::<0>(name).singleton("feed", move |token| Reader(token, log.clone()));
-        node.store(store.clone()).start().await.unwrap()
-    };
-    let a = start("a").await;
-    eventually("it is restarted", async || log.count("started") == 2).await;
-    let b = start("b").await;
-    b.call(edit("k", "a")).await.unwrap();
-    a.shutdown(HOUR).await;
-    eventually("it moves", async || log.count("started") == 3).await;
-    b.shutdown(HOUR).await;
-    let tokens: Vec<u64> = log.take().iter().filter_map(|it| it.parse().ok()).collect();
-    assert!(
-        tokens.is_sorted() && tokens.chunk_by(u64::eq).map(<[_]>::len).eq([2; 3]),
-        "{tokens:?}"
-    );
 }

@@ -6,22 +6,31 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, Shared};
+use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::id::Generation;
-use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::jobs::executor::Serial;
 use meshwork_protocol::limits::LONG_POLL;
 use meshwork_protocol::time::Instant;
-use tokio::sync::watch;
+use meshwork_protocol::trace::TraceContext;
+use tokio::sync::{mpsc, watch};
 
 use crate::jobs::runner::{Attempt, Handlers, Runner};
 use crate::runtime::clock::Clock;
+use crate::runtime::fair::{ExecutorOptions, FairExecutor};
 use crate::runtime::guard::{Guarded, guarded};
 use crate::runtime::identity::Identity;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::throttle::Throttle;
+use crate::runtime::traces;
 
 /// Whose handler an arbiter polls now, and since when: written there before and after each poll, and read by
 /// other threads, for one that is blocked cannot say so.
@@ -56,18 +65,18 @@ impl Polling {
 
 /// An attempt that is polled only while the lease holds that its job was claimed under; `None` when that ran
 /// out.
-pub(super) struct Leased<F> {
-    pub(super) identity: Arc<Identity>,
-    pub(super) generation: Generation,
-    pub(super) serial: Serial,
-    pub(super) polling: Arc<Polling>,
+pub(crate) struct Leased<F, T> {
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) generation: Generation,
+    pub(crate) serial: Serial,
+    pub(crate) polling: Arc<Polling>,
     /// Told of each poll that was longer than it should be.
-    pub(super) was_long: F,
-    pub(super) inner: Pin<Box<dyn Future<Output = AttemptEnd>>>,
+    pub(crate) was_long: F,
+    pub(crate) inner: Pin<Box<dyn Future<Output = T>>>,
 }
 
-impl<F: FnMut(Duration) + Unpin> Future for Leased<F> {
-    type Output = Option<AttemptEnd>;
+impl<F: FnMut(Duration) + Unpin, T> Future for Leased<F, T> {
+    type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let now = Clock.now();
@@ -82,6 +91,84 @@ impl<F: FnMut(Duration) + Unpin> Future for Leased<F> {
             (self.was_long)(took);
         }
         Poll::Ready(Some(ready!(end)))
+    }
+}
+
+pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Duration) {
+    if let Some(untold) = warnings.admit(Clock.now()) {
+        tracing::warn!(
+            handler = %spec.handler,
+            tenant = %spec.tenant,
+            polled_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+            untold,
+            runbook = "docs/RUNBOOK.md#blocked-thread",
+            "a handler blocked its thread for more than {LONG_POLL:?} without yielding; \
+             use job_blocking for long computations",
+        );
+    }
+}
+
+/// Starts the executor that shares the current thread among the handlers of tenants.
+pub(crate) fn executor_for(tenants: Arc<Tenants>, metrics: &Metrics) -> FairExecutor {
+    let options = ExecutorOptions {
+        weight: Rc::new(move |tenant| tenants.of(tenant).share()),
+        // The node's slots and seats are the bound.
+        tenant_max: usize::MAX,
+        max: usize::MAX,
+        ..ExecutorOptions::default()
+    };
+    FairExecutor::with_ledger(options, metrics.tenants.clone())
+}
+
+/// Returns the span in which an attempt runs.
+pub(crate) fn span_of(attempt: &Attempt) -> tracing::Span {
+    let span = tracing::info_span!(
+        "attempt",
+        job = %attempt.job.spec.id,
+        handler = %attempt.job.spec.handler,
+        attempt = attempt.job.attempt,
+        node = %attempt.node,
+        stolen = attempt.stolen,
+        trace_id = attempt.job.spec.terms.trace.as_ref().map(TraceContext::trace_id),
+        outcome = tracing::field::Empty,
+    );
+    traces::adopt(&span, attempt.job.spec.terms.trace.as_ref());
+    span
+}
+
+/// Tracks when aborted handlers are really gone. One that blocks its thread takes its time.
+pub(crate) struct Alive {
+    /// Nothing is ever sent. The channel ends with the last sender.
+    channel: (mpsc::Sender<()>, mpsc::Receiver<()>),
+    aborted: Shared<LocalBoxFuture<'static, ()>>,
+}
+
+impl Default for Alive {
+    fn default() -> Self {
+        Self { channel: mpsc::channel(1), aborted: async {}.boxed_local().shared() }
+    }
+}
+
+impl Alive {
+    /// Returns the value that a handler's task drops after the handler.
+    pub(crate) fn token(&self) -> mpsc::Sender<()> {
+        self.channel.0.clone()
+    }
+
+    /// Notes that all handlers so far have been aborted.
+    pub(crate) fn abort_all(&mut self) {
+        let ((_, mut dropped), before) =
+            (std::mem::replace(&mut self.channel, mpsc::channel(1)), self.aborted());
+        let aborted = async move {
+            before.await;
+            dropped.recv().await;
+        };
+        self.aborted = aborted.boxed_local().shared();
+    }
+
+    /// Completes when the aborted handlers are dropped.
+    pub(crate) fn aborted(&self) -> Shared<LocalBoxFuture<'static, ()>> {
+        self.aborted.clone()
     }
 }
 

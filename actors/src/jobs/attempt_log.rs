@@ -24,7 +24,7 @@ impl AttemptLog {
         IS_ENABLED.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn if_enabled() -> Option<Self> {
+    pub(crate) fn if_enabled() -> Option<Self> {
         IS_ENABLED.load(Ordering::Relaxed).then(Self::default)
     }
 
@@ -45,7 +45,7 @@ impl AttemptLog {
         }
     }
 
-    pub(super) fn to_json(&self) -> Option<Arc<str>> {
+    pub(crate) fn to_json(&self) -> Option<Arc<str>> {
         let (events, _) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (!events.is_empty()).then(|| format!("[{}]", events.make_contiguous().join(",")).into())
     }

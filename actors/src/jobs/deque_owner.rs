@@ -8,6 +8,7 @@
 //! - enqueue requests from the application and from handlers (see `callers.rs`);
 //! - [`Reports`] from the executor;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] from the stealer;
+//! - [`NudgeNodes`] from the host of actors;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
 //! - [`Nudged`] and [`Surveyed`] from the gossip socket;
 //! - [`Nudged`], [`PushSorted`], [`ClearDeque`] and [`AuditClaims`] from the lease keeper;
@@ -19,6 +20,7 @@
 //!
 //! - inserts, claims, releases and lookups to the store (see `requests.rs`);
 //! - [`Run`] and [`Finished`] to the executor;
+//! - [`News`] to the host of actors;
 //! - [`FindWork`] to the stealer;
 //! - [`JobEvent`] to the result collector;
 //! - [`RequestFailed`] to the lease keeper;
@@ -41,6 +43,7 @@ use meshwork_protocol::jobs::deque::{
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::placement::Refusal;
 use meshwork_protocol::jobs::roles::Colleague;
+use meshwork_protocol::jobs::tidings::Tidings;
 use meshwork_protocol::limits::FAILED_INSERT_REPORTS_EVERY;
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
@@ -50,11 +53,12 @@ use meshwork_protocol::store::{Inserted, StoreError, StoreResult, Unserved, Unse
 use tokio::sync::oneshot;
 
 pub use self::requests::StoreRecipients;
+use crate::durable::messages::News;
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, JobEvent, LowWater,
-    PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved, ReleasePermits, Reports,
-    RequestFailed, Run, Settle, Surrender,
+    NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
+    ReleasePermits, Reports, RequestFailed, Run, Settle, Surrender,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -104,6 +108,8 @@ pub struct Recipients {
     pub events: Recipient<JobEvent>,
     /// `LeaseKeeper`.
     pub failed: Recipient<RequestFailed>,
+    /// `ActorHost`.
+    pub news: Recipient<News>,
     /// Other nodes.
     pub hints: Hints,
 }
@@ -142,6 +148,8 @@ pub struct DequeOwner {
     inserts: PendingInserts<Caller>,
     /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
     failures: Throttle,
+    /// What the current dispatch has for the host of actors.
+    news: Vec<Tidings>,
     recipients: Recipients,
 }
 
@@ -157,6 +165,7 @@ impl DequeOwner {
             counted: DequeCounters::default(),
             inserts: PendingInserts::default(),
             failures: Throttle::new(FAILED_INSERT_REPORTS_EVERY),
+            news: Vec::new(),
             recipients,
         }
     }
@@ -273,6 +282,7 @@ impl Carrier for DequeOwner {
                 Some(find_work) => find_work.do_send(FindWork { permits }),
                 None => ctx.notify(Answered(Input::Release(permits))),
             },
+            Effect::Host(tidings) => self.news.push(tidings),
             Effect::Send(node, body) => hints.send(&node, body),
             Effect::Quarantine(change) => events.do_send(records::quarantine(metrics, change)),
             Effect::Service(change) => events.do_send(records::service(metrics, change)),
@@ -284,6 +294,9 @@ impl Carrier for DequeOwner {
         let before = std::mem::replace(&mut self.counted, dispatcher.counters());
         records::dispatched(&self.setup.metrics, before, self.counted);
         self.setup.load.set_deque(dispatcher.queued(), dispatcher.stealable());
+        if !self.news.is_empty() {
+            self.recipients.news.do_send(News(std::mem::take(&mut self.news)));
+        }
     }
 }
 
@@ -394,6 +407,14 @@ impl Handler<Nudged> for DequeOwner {
 
     fn handle(&mut self, Nudged(nudge): Nudged, ctx: &mut Self::Context) {
         self.input(Input::Nudged(nudge), ctx);
+    }
+}
+
+impl Handler<NudgeNodes> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, NudgeNodes(nudges): NudgeNodes, ctx: &mut Self::Context) {
+        self.inputs(nudges.into_iter().map(|(node, it)| Input::Notice(Notice::For(node, it))), ctx);
     }
 }
 

@@ -40,7 +40,7 @@ pub enum AttemptResult<'a> {
 
 impl<'a> AttemptResult<'a> {
     /// Of an attempt that ended so; `None` if it did not come to its end.
-    pub(super) fn of(end: Option<&'a AttemptEnd>) -> Self {
+    pub(crate) fn of(end: Option<&'a AttemptEnd>) -> Self {
         match end {
             Some(AttemptEnd::Succeeded(_) | AttemptEnd::Recorded(_) | AttemptEnd::Led { .. }) => {
                 Self::Succeeded

@@ -14,7 +14,8 @@
 //! - [`Nudged`] to the deque owner, and nudges to peers, when it has requeued jobs;
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
-//! - when the lease is lost, [`CancelAll`] to the executor, [`ClearDeque`] to the deque owner and
+//! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
+//! - when the lease is lost, [`CancelAll`] to both, [`ClearDeque`] to the deque owner and
 //!   [`ForgetSteals`] to the stealer;
 //! - when a new generation is registered, [`GenerationChanged`] to the membership store.
 
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use crate::runtime::fair::FairContext;
 use crate::store::health::StoreHealth;
 use actix::prelude::*;
+use futures_util::future::join_all;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
@@ -57,16 +59,14 @@ struct Answered(Input);
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
-    /// `TenantExecutor`.
-    pub cancel: Recipient<CancelAll>,
-    /// `TenantExecutor`.
-    pub cancelled: Recipient<CancelClaims>,
+    /// `TenantExecutor` and `ActorHost`.
+    pub cancel: [Recipient<CancelAll>; 2],
+    /// `TenantExecutor` and `ActorHost`.
+    pub cancelled: [Recipient<CancelClaims>; 2],
     /// `DequeOwner`.
     pub clear: Recipient<ClearDeque>,
-    /// `DequeOwner`.
-    pub audit_deque: Recipient<AuditClaims>,
-    /// `TenantExecutor`.
-    pub audit_executor: Recipient<AuditClaims>,
+    /// `DequeOwner`, `TenantExecutor` and `ActorHost`, in this order.
+    pub audit: [Recipient<AuditClaims>; 3],
     /// `TenantExecutor`.
     pub disown: Recipient<DisownClaims>,
     /// `DequeOwner`.
@@ -156,19 +156,19 @@ impl LeaseKeeper {
         });
     }
 
-    /// Lists this node's claims in the store, and compares them with the deque and the executor. An
+    /// Lists this node's claims in the store, and compares them with those that its actors hold. An
     /// audit that fails is repeated at its next regular time.
     fn audit(&self, generation: Generation, sent_at: Instant, ctx: &FairContext<Self>) {
         let owner = self.owner(generation);
         let list = self.recipients.store.claims_of.call(ClaimsOf { owner });
-        let deque = self.recipients.audit_deque.clone();
-        let executor = self.recipients.audit_executor.clone();
-        let me = ctx.address();
+        let (holders, me) = (self.recipients.audit.clone(), ctx.address());
         actix_rt::spawn(async move {
             let Ok(holdings) = list.await else { return };
-            let audit = Audit::new(generation, sent_at, holdings);
-            let Ok(audit) = deque.send(AuditClaims(audit)).await else { return };
-            let Ok(audit) = executor.send(AuditClaims(audit)).await else { return };
+            let mut audit = Audit::new(generation, sent_at, holdings);
+            for holder in holders {
+                let Ok(rest) = holder.send(AuditClaims(audit)).await else { return };
+                audit = rest;
+            }
             me.do_send(Answered(Input::Audited(audit)));
         });
     }
@@ -263,7 +263,12 @@ impl Carrier for LeaseKeeper {
                     Input::Renewed { generation, sent_at, answer }
                 });
             }
-            Effect::Cancelled(claims) => self.recipients.cancelled.do_send(CancelClaims(claims)),
+            Effect::Cancelled(claims) => {
+                self.recipients
+                    .cancelled
+                    .iter()
+                    .for_each(|it| it.do_send(CancelClaims(claims.clone())));
+            }
             Effect::Lost { reason } => {
                 tracing::error!(
                     ?reason,
@@ -276,7 +281,8 @@ impl Carrier for LeaseKeeper {
             Effect::ClearDeque => clear.do_send(ClearDeque),
             Effect::ForgetSteals => forget.do_send(ForgetSteals),
             Effect::CancelHandlers => {
-                Self::when(ctx, cancel.send(CancelAll), |_| Input::HandlersCancelled);
+                let cancelled = join_all(cancel.iter().map(|it| it.send(CancelAll)));
+                Self::when(ctx, cancelled, |_| Input::HandlersCancelled);
             }
             Effect::Register { at_least, over } => {
                 let (node, gossip) = (identity.node.clone(), Some(identity.gossip()));

@@ -17,6 +17,7 @@ use meshwork_protocol::job::{Claim, ClaimedJob, Recorded};
 use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Receipt, Report, Serial};
+use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
@@ -404,6 +405,16 @@ pub enum JobEvent {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct JobEvents(pub Vec<JobEvent>);
+
+/// The events of actors' messages, for `ResultCollector`. Each says whether a caller may await it there.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct MessageEvents(pub Vec<(JobEvent, bool)>);
+
+/// Asks `DequeOwner` to nudge nodes, which may include its own.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
 
 /// Asks `DequeOwner` which handlers have waiting jobs and no present node that runs them.
 #[derive(Clone, Copy, Debug, Message)]

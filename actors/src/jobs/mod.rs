@@ -8,7 +8,7 @@ pub mod detached;
 pub mod hooks;
 pub mod lease_keeper;
 pub mod messages;
-mod records;
+pub(crate) mod records;
 pub mod result_collector;
 pub mod runner;
 pub mod steal_listener;

@@ -12,14 +12,13 @@ use meshwork_protocol::store::Inserted;
 
 use crate::jobs::enqueue::UntypedEnqueue;
 use crate::jobs::messages::JobEvent;
-use crate::jobs::runner::Attempt;
 use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces::{self, OpenSpan};
 
 /// Begins a span for each job, which is the parent of all that follows of it.
-pub(super) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<OpenSpan> {
+pub(crate) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<OpenSpan> {
     let begin = |job: &mut UntypedEnqueue| {
         let span = traces::begin(
             "enqueue",
@@ -88,20 +87,19 @@ pub(super) fn followed(metrics: &Metrics, spec: &JobSpec) {
     metrics.history().update(spec.handler.as_str(), queue, |it| it.waits.observe(waited));
 }
 
-pub(super) fn started(metrics: &Metrics, attempt: &Attempt) {
-    let (spec, waited) = (&attempt.job.spec, attempt.waited);
+pub(crate) fn started(metrics: &Metrics, spec: &JobSpec, node: &NodeId, waited: Duration) {
     metrics.jobs_started.increment();
     let queue = queue_name(spec.terms.queue.as_ref());
     metrics.history().update(spec.handler.as_str(), queue, |it| it.waits.observe(waited));
     metrics.jobs().tenants.row(spec.tenant.as_str()).waits.observe(waited);
     if let trace @ Some(_) = spec.terms.trace.as_ref() {
-        traces::begin("wait", trace, waited, &[("job", &spec.id), ("node", &attempt.node)]);
+        traces::begin("wait", trace, waited, &[("job", &spec.id), ("node", node)]);
     }
 }
 
 /// Counts an attempt. `recorded` is `None` if the job will run again, and so is `error` if the job
 /// was snoozed.
-pub(super) fn ended(
+pub(crate) fn ended(
     metrics: &Metrics,
     job: &JobSpec,
     recorded: Option<&Recorded>,
@@ -139,13 +137,13 @@ pub(super) fn ended(
 
 /// Logs attempts that failed: a line a second at most for those that are the last of their job, and one for the others.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(crate) struct Failures {
     dead: Throttle,
     retried: Throttle,
 }
 
 impl Failures {
-    pub(super) fn tell(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
+    pub(crate) fn tell(&self, job: &ClaimedJob, error: Option<&str>, again_in: Option<Duration>) {
         let (id, handler, attempt) = (job.spec.id, &job.spec.handler, job.attempt);
         let throttle = if again_in.is_some() { &self.retried } else { &self.dead };
         let Some(untold) = throttle.admit(Clock.now()) else { return };

@@ -6,7 +6,7 @@
 //! It receives:
 //!
 //! - [`Await`], [`AwaitWithin`], [`CancelJobs`] and [`SubscribeJobs`] from callers;
-//! - [`JobEvent`] and [`JobEvents`] from this node's actors;
+//! - [`JobEvent`], [`JobEvents`] and [`MessageEvents`] from this node's actors;
 //! - [`EndedElsewhere`] from the gossip socket;
 //! - [`ExpectPass`] and [`ExpectPasses`] from `PassSubmitter`, and [`Completed`] from the pass
 //!   client's collector thread.
@@ -37,7 +37,7 @@ use meshwork_protocol::wire::datagram::Body;
 use tokio::sync::oneshot;
 
 use crate::jobs::messages::{
-    Await, AwaitWithin, CancelJobs, JobEvent, JobEvents, OutcomeError, SubscribeJobs,
+    Await, AwaitWithin, CancelJobs, JobEvent, JobEvents, MessageEvents, OutcomeError, SubscribeJobs,
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{EndedElsewhere, JobCancelled};
@@ -309,14 +309,25 @@ impl Handler<JobEvents> for ResultCollector {
         for event in &events {
             self.emit(event, ctx);
         }
-        let ended = events.into_iter().filter_map(|event| match event {
-            JobEvent::Ended { job, origin, recorded: Some(recorded), .. } => {
-                Some(Input::Ended { job, origin, recorded })
-            }
-            _ => None,
-        });
-        self.inputs(ended, ctx);
+        self.inputs(events.into_iter().filter_map(outcome), ctx);
     }
+}
+
+impl Handler<MessageEvents> for ResultCollector {
+    type Result = ();
+
+    fn handle(&mut self, MessageEvents(events): MessageEvents, ctx: &mut Self::Context) {
+        for (event, _) in &events {
+            self.emit(event, ctx);
+        }
+        let awaited = events.into_iter().filter(|(_, is_awaited)| *is_awaited);
+        self.inputs(awaited.filter_map(|(event, _)| outcome(event)), ctx);
+    }
+}
+
+fn outcome(event: JobEvent) -> Option<Input> {
+    let JobEvent::Ended { job, origin, recorded, .. } = event else { return None };
+    Some(Input::Ended { job, origin, recorded: recorded? })
 }
 
 impl Publisher for ResultCollector {

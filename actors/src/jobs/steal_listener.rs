@@ -1,8 +1,8 @@
 //! `StealListener` serves steal requests from other nodes.
 //!
 //! It owns the TCP listener of the steal port, one session per connection, and the rate limit. It
-//! receives connections, and sends [`Surrender`] and [`Settle`] to the deque owner. If it dies, the
-//! node stops.
+//! receives connections, and sends [`Surrender`] and [`Settle`] to the deque owner. For a connection
+//! that carries application traffic, it sends [`Attach`] to the courier. If it dies, the node stops.
 //!
 //! The handshake identifies the stealing node, which must be a live member with the generation
 //! recorded in the member table. Any other node gets an empty offer, without involving the deque
@@ -25,9 +25,10 @@ use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
 use tokio::net::TcpListener;
 
 use crate::jobs::messages::{Settle, Surrender};
-use crate::membership::member_table::MemberTable;
+use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
+use crate::transport::courier::inbound::Attach;
 use crate::transport::links::LinkError;
 use crate::transport::listener::{Admitted, listen};
 
@@ -40,6 +41,8 @@ pub struct Recipients {
     pub surrender: Recipient<Surrender>,
     /// `DequeOwner`.
     pub settle: Recipient<Settle>,
+    /// `Courier`.
+    pub attach: Recipient<Attach>,
 }
 
 /// The actor.
@@ -90,12 +93,14 @@ struct Victim {
 
 impl Victim {
     async fn serve(&self, admitted: Admitted) -> Result<(), LinkError> {
-        let Admitted { mut channel, peer: thief, source } = admitted;
+        let Admitted { mut channel, peer: thief, source, place } = admitted;
         while let Ok(frame) = timeout(SESSION_IDLE, channel.receive()).await {
             match frame? {
                 None => break,
                 Some(StealFrame::Request { seq, max, load }) => {
-                    let offer = if self.serves && self.is_present(&thief) {
+                    let offer = if self.serves
+                        && is_member(&self.table, &thief.node, thief.generation)
+                    {
                         let allowed =
                             self.limit.borrow_mut().allow_from(Clock.now(), &thief.node, source);
                         let max = if allowed { max as usize } else { 0 };
@@ -117,6 +122,13 @@ impl Victim {
                         break;
                     }
                 }
+                Some(StealFrame::Parcels) => {
+                    if let Ok(Some(inbound)) = self.recipients.attach.send(Attach(thief)).await {
+                        place.move_to_parcels();
+                        inbound.run(channel).await;
+                    }
+                    break;
+                }
                 Some(_) => {
                     return Err(StreamError::Unexpected(
                         "the peer sent an offer of jobs, but on this connection it may only \
@@ -127,11 +139,6 @@ impl Victim {
             }
         }
         Ok(())
-    }
-
-    fn is_present(&self, thief: &Sender) -> bool {
-        let table = self.table.load();
-        table.get(&thief.node).is_some_and(|m| m.is_present() && m.generation == thief.generation)
     }
 }
 
@@ -144,7 +151,7 @@ fn owner(thief: &Sender) -> Owner {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     use meshwork_protocol::id::{Generation, Incarnation, NodeId};
@@ -157,7 +164,7 @@ mod tests {
     use crate::transport::channel::tests::endpoint;
 
     /// Offers the number of jobs that it may surrender, as the number of an offer.
-    struct Deque;
+    pub(crate) struct Deque;
 
     impl Actor for Deque {
         type Context = FairContext<Self>;
@@ -177,11 +184,19 @@ mod tests {
         fn handle(&mut self, _: Settle, _: &mut Self::Context) {}
     }
 
-    fn node(name: &str) -> NodeId {
+    impl Handler<Attach> for Deque {
+        type Result = MessageResult<Attach>;
+
+        fn handle(&mut self, _: Attach, _: &mut Self::Context) -> Self::Result {
+            MessageResult(None)
+        }
+    }
+
+    pub(crate) fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()
     }
 
-    fn present(name: &str, generation: u64) -> Member {
+    pub(crate) fn present(name: &str, generation: u64) -> Member {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         Member {
             id: node(name),
@@ -208,7 +223,11 @@ mod tests {
             listener,
             RateLimit::new(1),
             serves,
-            Recipients { surrender: victim.clone().recipient(), settle: victim.recipient() },
+            Recipients {
+                surrender: victim.clone().recipient(),
+                settle: victim.clone().recipient(),
+                attach: victim.recipient(),
+            },
         )
         .start_fair();
         addr

@@ -7,13 +7,12 @@ use actix::prelude::*;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::jobs::steal::AskError;
 use meshwork_protocol::member::Member;
-use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
 use tokio::sync::mpsc;
 
 use crate::runtime::load_cell::LoadCell;
 use crate::transport::channel::{Channel, Endpoint};
-use crate::transport::links::{Connector, LinkError, connect};
+use crate::transport::links::{Connector, LinkError};
 
 /// A connection that nobody uses is closed after this time.
 const CONNECTION_IDLE: Duration = Duration::from_secs(30);
@@ -82,16 +81,7 @@ impl Session {
         channel: &'a mut Option<Channel>,
     ) -> Result<&'a mut Channel, LinkError> {
         if channel.as_ref().is_none_or(Channel::is_outdated) {
-            let opened = connect(self.connector.as_ref(), self.victim.steal).await?;
-            let (opened, peer) = self.endpoint.initiate(Port::Steal, opened).await?;
-            if (&peer.node, peer.generation) != (&self.victim.id, self.victim.generation) {
-                return Err(StreamError::Unexpected(
-                    "received a handshake from a node other than the expected one, or the \
-                     expected node has since restarted or registered again",
-                )
-                .into());
-            }
-            *channel = Some(opened);
+            *channel = Some(self.endpoint.dial_member(&*self.connector, &self.victim).await?);
         }
         Ok(channel.as_mut().expect("it was opened"))
     }

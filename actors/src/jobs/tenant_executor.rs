@@ -27,16 +27,15 @@ use crate::runtime::fair::FairContext;
 use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
-use futures_util::FutureExt;
-use futures_util::future::{AbortHandle, LocalBoxFuture, Shared, ready};
+use futures_util::future::AbortHandle;
 use meshwork_protocol::id::{Generation, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
 use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
-use crate::jobs::attempt::Polling;
+use crate::jobs::attempt::{Alive, Polling};
 use crate::jobs::messages::{
     Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
     Finished, JobEvent, JobEvents, NewHandler, Reports, Run, Slots,
@@ -108,11 +107,7 @@ pub struct TenantExecutor {
     running: HashMap<Serial, Handle>,
     /// Handlers that were taken back, and whose start was told already.
     recalled: HashSet<Serial>,
-    /// Each running handler has one like it.
-    alive: mpsc::Sender<()>,
-    all_dropped: mpsc::Receiver<()>,
-    /// Ends when the handlers are dropped that were cancelled so far: one that blocks its thread takes its time.
-    cancelled: Shared<LocalBoxFuture<'static, ()>>,
+    alive: Alive,
     /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
     /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
     last_start: Option<actix_rt::task::JoinHandle<()>>,
@@ -140,16 +135,13 @@ impl TenantExecutor {
             policies: policies.collect(),
             chunk_rules: rules.collect(),
         };
-        let (alive, all_dropped) = mpsc::channel(1);
         let begins = recipients.shards.iter().map(|_| Vec::new());
         Self {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
             recalled: HashSet::new(),
-            alive,
-            all_dropped,
-            cancelled: FutureExt::boxed_local(ready(())).shared(),
+            alive: Alive::default(),
             last_start: None,
             is_looking: false,
             long_polls: Throttle::default(),
@@ -174,7 +166,7 @@ impl TenantExecutor {
         ctx: &mut FairContext<Self>,
     ) {
         if !self.recalled.remove(&serial) {
-            records::started(&self.setup.metrics, &attempt);
+            records::started(&self.setup.metrics, &attempt.job.spec, &attempt.node, attempt.waited);
             self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
                 attempt: attempt.job.attempt,
@@ -183,7 +175,7 @@ impl TenantExecutor {
             });
         }
         let (abort, registration) = AbortHandle::new_pair();
-        let (is_taken, alive) = (Arc::new(AtomicBool::new(false)), self.alive.clone());
+        let (is_taken, alive) = (Arc::new(AtomicBool::new(false)), self.alive.token());
         let job = attempt.job.clone();
         let handle = Handle { job, is_taken: is_taken.clone(), abort, cancel, slot: None };
         self.running.insert(serial, handle);
@@ -506,17 +498,8 @@ impl Handler<CancelAll> for TenantExecutor {
     fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
         self.input(Input::CancelAll, ctx);
         self.recalled.clear();
-        let (alive, all_dropped) = mpsc::channel(1);
-        self.alive = alive;
-        let mut all_dropped = std::mem::replace(&mut self.all_dropped, all_dropped);
-        let before = self.cancelled.clone();
-        let cancelled = async move {
-            before.await;
-            // Nothing is ever sent: it ends with the last sender.
-            let _ = all_dropped.recv().await;
-        };
-        self.cancelled = FutureExt::boxed_local(cancelled).shared();
-        Box::pin(self.cancelled.clone())
+        self.alive.abort_all();
+        Box::pin(self.alive.aborted())
     }
 }
 
@@ -556,7 +539,7 @@ impl Handler<AwaitIdle> for TenantExecutor {
         let (sender, receiver) = oneshot::channel();
         self.idle_waiters.push(sender);
         self.input(Input::AwaitIdle, ctx);
-        let cancelled = self.cancelled.clone();
+        let cancelled = self.alive.aborted();
         Box::pin(async move {
             // A dropped sender means that the executor is gone, and so are its jobs.
             let _ = receiver.await;

@@ -19,17 +19,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::Abortable;
 use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::jobs::executor::Input;
-use meshwork_protocol::limits::LONG_POLL;
-use meshwork_protocol::trace::TraceContext;
 use tracing::Instrument;
 
-use crate::jobs::attempt::{Leased, Polling, attempted};
+use crate::jobs::attempt::{Leased, Polling, attempted, executor_for, span_of, warn_of_long_poll};
 use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
-use crate::runtime::clock::Clock;
-use crate::runtime::fair::{ExecutorOptions, FairContext, FairExecutor};
+use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
@@ -66,15 +63,7 @@ pub struct TenantShard {
 impl TenantShard {
     /// A shard without handlers, on the present arbiter, which tells `answered` of `TenantExecutor`.
     pub fn new(setup: Setup, answered: Recipient<Answered>) -> Self {
-        let tenants = setup.tenants.clone();
-        let options = ExecutorOptions {
-            weight: Rc::new(move |tenant| tenants.of(tenant).share()),
-            // The slots are the bound.
-            tenant_max: usize::MAX,
-            max: usize::MAX,
-            ..ExecutorOptions::default()
-        };
-        let executor = FairExecutor::with_ledger(options, setup.metrics.tenants.clone());
+        let executor = executor_for(setup.tenants.clone(), &setup.metrics);
         let answers = Answers { to: Rc::new(answered), untold: Rc::default() };
         Self { setup, executor, answers, warnings: Rc::default() }
     }
@@ -101,34 +90,14 @@ impl Handler<Begin> for TenantShard {
 impl TenantShard {
     fn begin(&self, handler: NewHandler) {
         let NewHandler { serial, attempt, generation, is_taken, registration, alive } = handler;
-        let span = tracing::info_span!(
-            "attempt",
-            job = %attempt.job.spec.id,
-            handler = %attempt.job.spec.handler,
-            attempt = attempt.job.attempt,
-            node = %attempt.node,
-            stolen = attempt.stolen,
-            trace_id = attempt.job.spec.terms.trace.as_ref().map(TraceContext::trace_id),
-            outcome = tracing::field::Empty,
-        );
+        let span = span_of(&attempt);
         let spec = attempt.job.spec.clone();
-        traces::adopt(&span, spec.terms.trace.as_ref());
         let tenant = spec.tenant.clone();
         let (shard, warnings) = (self.setup.shard, self.warnings.clone());
         let answers = self.answers.clone();
         let was_long = move |took: Duration| {
             answers.send(Input::Unblocked { shard });
-            if let Some(untold) = warnings.admit(Clock.now()) {
-                tracing::warn!(
-                    handler = %spec.handler,
-                    tenant = %spec.tenant,
-                    polled_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
-                    untold,
-                    runbook = "docs/RUNBOOK.md#blocked-thread",
-                    "a handler blocked its thread for more than {LONG_POLL:?} without yielding; \
-                     use job_blocking for long computations",
-                );
-            }
+            warn_of_long_poll(&warnings, &spec, took);
         };
         let hooks = (!self.setup.hooks.is_empty()).then(|| self.setup.hooks.clone());
         // Boxed, because the task is moved several times and most nodes have no hooks.

@@ -130,6 +130,8 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 /// ```
 pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
+    names_id: bool,
+    names_tenant: bool,
     job: PhantomData<fn() -> J>,
 }
 
@@ -183,7 +185,12 @@ impl<J: Job> Enqueue<J> {
     /// The job belongs to the default tenant, has priority 0, is due immediately, and uses its
     /// handler's retry options.
     pub fn new(job: &J) -> Self {
-        let new = Self { request: UntypedEnqueue::new(J::NAME, job), job: PhantomData };
+        let new = Self {
+            request: UntypedEnqueue::new(J::NAME, job),
+            names_id: false,
+            names_tenant: false,
+            job: PhantomData,
+        };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
     }
 
@@ -205,7 +212,7 @@ impl<J: Job> Enqueue<J> {
     /// `default`.
     #[must_use]
     pub fn tenant(self, tenant: impl AsRef<str>) -> Self {
-        self.change(|request| {
+        Self { names_tenant: true, ..self }.change(|request| {
             request.tenant = Tenant::new(tenant)
                 .map_err(|error| EnqueueError::BadName { what: "tenant", error })?;
             Ok(())
@@ -486,14 +493,22 @@ impl<J: Job> Enqueue<J> {
     /// Sets the job's id, replacing the generated one.
     #[must_use]
     pub fn id(self, id: JobId) -> Self {
-        self.set(|request| request.id = id)
+        Self { names_id: true, ..self }.set(|request| request.id = id)
+    }
+
+    /// Gives the job a new id and this tenant, unless its caller has chosen them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sent_by(self, tenant: &Tenant) -> Self {
+        let job = if self.names_id { self } else { self.id(JobId::new()) };
+        if job.names_tenant { job } else { job.set(|request| request.tenant = tenant.clone()) }
     }
 
     /// Gives the job an id, and a tenant unless it has another than the default one.
     #[doc(hidden)]
     #[must_use]
     pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
-        self.change(|request| {
+        Self { names_id: true, names_tenant: true, ..self }.change(|request| {
             request.id = id;
             if request.tenant == Tenant::default_tenant() {
                 request.tenant = tenant.clone();
@@ -590,7 +605,7 @@ fn to_the_millisecond(duration: Duration) -> Duration {
 
 impl<J: Job> Clone for Enqueue<J> {
     fn clone(&self) -> Self {
-        Self { request: self.request.clone(), job: PhantomData }
+        Self { request: self.request.clone(), ..*self }
     }
 }
 

@@ -1,14 +1,32 @@
-//! The rules of durable actors and singletons, which are a layer over [turns](crate::store::turns).
+//! The rules of durable actors and singletons.
 //!
-//! A message is a job whose serial key and routing key are the actor's address. The ring only places it.
-//! The store decides who leads the key, and every commit checks the leader's token and the state's version.
+//! A node's [`Host`] decides which messages each actor handles next, and commits the results. A [`Turn`]
+//! applies those messages to the decoded state. The ring only decides where that is fastest: every commit
+//! checks the state's version, so a turn on the wrong node is slow but safe.
+//!
+//! `docs/internals/actors.md` explains the design.
 
 mod cache;
+mod decoded;
+mod fields;
+mod frame;
+pub mod host;
+mod intake;
+pub mod limits;
+mod outbox;
+mod readers;
 mod record;
-mod singleton;
+pub mod roster;
+mod seats;
+pub mod singleton;
 mod turn;
 
-pub use cache::StateCache;
-pub use record::{Record, address, timer_origin};
+pub use cache::Cache;
+pub use decoded::{Codec, Decoded};
+pub use frame::{Frame, Reply};
+pub use host::{Host, HostConfig};
+pub use record::{Record, Timer, Timers, UNREADABLE, address, message_of_timer, type_of};
 pub use singleton::Holder;
-pub use turn::{Action, Handled, Turn, followers};
+pub use turn::{Action, Desk, Failure, Outcome, Ran, Task, Turn};
+
+pub use crate::job::timer_origin;

@@ -1,23 +1,34 @@
-//! The stored form of an actor, and its address.
+//! The stored form of an actor, its address and its timers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::fields::Shelf;
 use crate::id::{JobId, NodeId};
+use crate::job::{Due, JobSpec};
+use crate::store::NewJob;
+use crate::store::limits::LISTED_TIMERS_MAX;
+
+/// Part of the error of a message that waits because no node can read its actor's state.
+pub const UNREADABLE: &str = "cannot be read, so its messages wait for a node that can";
 
 /// Returns the serial key of the messages to the actor of type `name` with this `key`.
 pub fn address(name: &str, key: &str) -> String {
     format!("{name}/{key}")
 }
 
-/// Returns the origin of the jobs of timers.
-///
-/// A delayed job would block its serial key, so a timer is a delayed job without one. When that is due,
-/// it enqueues the message, which is void unless the actor's record still lists its id.
-pub fn timer_origin() -> NodeId {
-    NodeId::new("(timer)").expect("visible text")
+/// Returns the name of the type in an address, or an empty text if it is no address.
+pub fn type_of(address: &str) -> &str {
+    address.split_once('/').unwrap_or_default().0
+}
+
+/// Returns the id of the message that replaces a timer's job when it fires.
+pub fn message_of_timer(timer: JobId) -> JobId {
+    timer.child("due")
 }
 
 /// The committed state of an actor.
@@ -27,7 +38,93 @@ pub struct Record {
     pub format: u32,
     /// The user's value.
     pub state: Box<RawValue>,
-    /// The id that the message of each pending timer will have, by the timer's name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub timers: BTreeMap<String, JobId>,
+    /// The timers. One whose job has finished or is gone counts for nothing.
+    #[serde(default, skip_serializing_if = "Timers::is_empty")]
+    pub timers: Timers,
+    /// The fields of an earlier state that the last writer did not know. They are users' data too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shelf: Option<Shelf>,
+}
+
+impl Record {
+    /// Returns the stored text.
+    pub fn to_json(&self) -> Arc<str> {
+        serde_json::to_string(self).expect("all keys are strings").into()
+    }
+}
+
+/// A timer in a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Timer {
+    /// It fires once, as the message with this id.
+    Once(JobId),
+    /// It repeats. Version 0.1.2 cannot read this form, and so leaves the actor to newer nodes.
+    Repeating {
+        /// The id of its next message.
+        message: JobId,
+        /// Its period.
+        every_ms: u64,
+    },
+}
+
+impl Timer {
+    /// Returns the id of the timer's next message.
+    pub fn message(&self) -> JobId {
+        let (Self::Once(message) | Self::Repeating { message, .. }) = self;
+        *message
+    }
+}
+
+/// An actor's timers, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Timers(pub BTreeMap<String, Timer>);
+
+impl Timers {
+    /// Returns `true` if there is no timer.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns `true` if `job` belongs to one of the timers. Any other timer's job is void.
+    pub fn has(&self, job: JobId) -> bool {
+        let ids = [job, message_of_timer(job)];
+        self.0.values().any(|timer| ids.contains(&timer.message()))
+    }
+
+    /// Keeps the timers whose jobs the store [has listed](crate::store::actors::Opened::timers).
+    pub fn keep_live(&mut self, jobs: &[JobId]) {
+        if jobs.len() < LISTED_TIMERS_MAX {
+            let live: BTreeSet<_> =
+                jobs.iter().flat_map(|id| [*id, message_of_timer(*id)]).collect();
+            self.0.retain(|_, timer| live.contains(&timer.message()));
+        }
+    }
+
+    /// Removes the timer of `message`, which fires `late`. If it repeats, returns its next job for `node`.
+    ///
+    /// That happens before the message is handled, so no failure can end the series. The next tick keeps
+    /// the rhythm, and missed ticks are skipped.
+    pub(super) fn fire(
+        &mut self,
+        message: &JobSpec,
+        late: Duration,
+        node: &NodeId,
+    ) -> Option<NewJob> {
+        let (name, timer) = self.0.extract_if(.., |_, it| it.message() == message.id).next()?;
+        let Timer::Repeating { every_ms, .. } = timer else { return None };
+        let ms = every_ms - (late.as_millis() % u128::from(every_ms.max(1))) as u64;
+        // Stores need ids that grow with time.
+        let random = message.id.child("next");
+        let id = JobId::from_parts(
+            message.enqueued_ms,
+            std::array::from_fn(|at| random.as_bytes()[6 + at]),
+        );
+        let origin = crate::job::timer_origin();
+        let mut spec = JobSpec { id, due: Due::After { ms }, origin, ..message.clone() };
+        spec.terms.serial = None;
+        self.0.insert(name, Timer::Repeating { message: message_of_timer(id), every_ms });
+        Some(NewJob { spec: spec.into(), affinity: node.clone(), claim: false, start: false })
+    }
 }

@@ -1,229 +1,233 @@
-//! One turn of a durable actor: read, handle some messages, commit.
+//! One turn of a durable actor: some messages are applied to its decoded state, which is encoded once.
 //!
-//! A message to a loaded, idle actor runs on the cached state without a read. Nothing that rests on that
-//! state is published unchecked: the commit checks its version, and so does a read before an error counts.
-//! If the state was stale, the turn begins again.
-//!
-//! A turn ends before a follower that fails. That job then leads a turn, and fails under its own claim.
+//! A message that fails may have changed the state already. If it is not the first, the turn begins again
+//! on the committed state and ends before that message, which is then the first of the next turn.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::FencingToken;
-use crate::job::{AttemptEnd, ClaimedJob, JobSpec, Permit};
-use crate::limits::LAPSE_PAUSE;
-use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX, TURN_TIME_MAX};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::decoded::{Codec, Decoded};
+use super::record::Timers;
+use crate::id::{JobId, Owner};
+use crate::job::{AttemptEnd, ClaimedJob, timer_origin};
+use crate::store::NewJob;
+use crate::store::actors::Answer;
+use crate::store::limits::{BATCH_UNITS_MAX, TURN_TIME_MAX};
+use crate::store::mailbox::PostSignal;
 use crate::store::rules::insert_units;
-use crate::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
-use crate::store::{NewJob, StoreResult};
+use crate::store::turns::StateKey;
 use crate::time::Instant;
 
-/// Returns the first of `jobs` that can run under the claim of `leader`, each as an attempt.
-///
-/// A job that the store has to check when it starts takes a turn of its own, and so does a crash suspect.
-pub fn followers(
-    leader: &ClaimedJob,
-    jobs: Vec<Arc<JobSpec>>,
-    is_welcome: impl Fn(&JobSpec) -> bool,
-) -> Vec<Arc<ClaimedJob>> {
-    let may_follow = |job: &Arc<JobSpec>| {
-        let is_plain = !job.terms.at_most_once && job.terms.expires.is_none();
-        !leader.is_suspect
-            && is_plain
-            && job.terms.queue == leader.spec.terms.queue
-            && is_welcome(job)
-    };
-    // Any later claim of a follower has a greater token.
-    let token = FencingToken(0);
-    let attempt = |spec| ClaimedJob {
-        spec,
-        token,
-        attempt: 1,
-        has_steps: false,
-        permit: Permit::None,
-        ..*leader
-    };
-    jobs.into_iter().take_while(may_follow).map(attempt).map(Arc::new).collect()
+/// The work of one turn.
+#[derive(Clone, Debug)]
+pub struct Task {
+    /// Identifies the turn on its node.
+    pub number: u64,
+    /// The lease under which its handlers may be polled.
+    pub owner: Owner,
+    /// The actor.
+    pub key: StateKey,
+    /// The actor's record.
+    pub record: Option<Arc<str>>,
+    /// The jobs of its timers.
+    pub timers: Vec<JobId>,
+    /// The messages, at least one. The turn may end before the last.
+    pub messages: Vec<Arc<ClaimedJob>>,
+    /// The [symptom](Ran::Unfit) of unknown fields that no other node knows either.
+    pub tolerates: Option<u64>,
 }
 
-/// The effects of a message that has succeeded.
-#[derive(Clone, Debug, Default)]
-pub struct Handled {
-    /// The reply, as JSON text.
-    pub result: Arc<str>,
-    /// The actor's record afterwards, unless it has none.
-    pub record: Option<Arc<str>>,
+/// What the handler of a message can change.
+#[derive(Debug, Default)]
+pub struct Desk {
+    /// The actor's state. The handler takes it, and puts it back if it succeeds.
+    pub state: Option<Box<dyn Any>>,
+    /// The actor's timers.
+    pub timers: Timers,
     /// The messages, timers and other jobs that it sends.
     pub jobs: Vec<NewJob>,
+    /// The signals that it sends.
+    pub signals: Vec<PostSignal>,
+    /// Whether it deletes the actor.
+    pub is_deleted: bool,
+}
+
+/// The effects of the first messages of a task, which have succeeded.
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    pub(super) answers: Vec<Answer>,
+    pub(super) record: Option<Arc<str>>,
+    pub(super) timers: Timers,
+    pub(super) jobs: Vec<NewJob>,
+    pub(super) signals: Vec<PostSignal>,
+}
+
+/// An attempt that has not succeeded.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    /// How it ended.
+    pub end: AttemptEnd,
+    /// How long the handler ran.
+    pub ran: Duration,
+    /// The events that it logged, as a JSON array.
+    pub log: Option<Arc<str>>,
+}
+
+impl From<AttemptEnd> for Failure {
+    fn from(end: AttemptEnd) -> Self {
+        Self { end, ran: Duration::ZERO, log: None }
+    }
+}
+
+/// The end of a turn.
+#[derive(Clone, Debug)]
+pub enum Ran {
+    /// One or more messages have succeeded.
+    Done(Outcome),
+    /// The first message has failed.
+    Failed(Failure),
+    /// The state after this number of messages cannot be stored, and any of them may be the cause.
+    Split(usize),
+    /// No handler has run, because this node's type does not fit the record.
+    Unfit {
+        /// A hash of the misfit. Other nodes judge all states with the same one alike.
+        symptom: u64,
+        /// Why the state cannot be read. Without it, the state only has unknown fields.
+        error: Option<String>,
+    },
+    /// The node's lease has run out.
+    CutOff,
 }
 
 /// What the driver of a [`Turn`] does next.
-#[derive(Debug)]
 pub enum Action {
-    /// Send this, and pass the response to [`Turn::read`].
-    Read(ReadTurn),
-    /// Run the message on this record, and pass the effects to [`Turn::handled`].
-    Handle(Arc<ClaimedJob>, Option<Arc<str>>),
-    /// Send this, and pass the response to [`Turn::committed`].
-    Commit(CommitTurn),
-    /// End the leader's attempt, and cache the state if there is one.
-    End(AttemptEnd, Option<State>),
+    /// Run the turn's [message](Turn::message) on this desk, and call [`Turn::handled`].
+    Handle(Box<Turn>, Desk),
+    /// Report this to the host, and cache the actor if there is one.
+    End(Ran, Option<Decoded>),
 }
 
 /// The state machine of a turn.
-#[derive(Debug)]
 pub struct Turn {
-    key: StateKey,
-    /// The leader and its followers.
-    jobs: Vec<Arc<ClaimedJob>>,
-    /// The committed state, and whether this turn has read it.
-    base: State,
-    is_confirmed: bool,
-    /// The leader's error on a state that is not confirmed.
-    failure: Option<AttemptEnd>,
-    results: Vec<(Arc<str>, Duration)>,
-    record: Option<Arc<str>>,
-    sent: Vec<NewJob>,
+    task: Task,
+    codec: Arc<dyn Codec>,
+    actor: Decoded,
+    /// The live timers before the first message.
+    timers: Timers,
+    outcome: Outcome,
     units: usize,
-    /// When the first and the current message began.
-    since: (Instant, Instant),
-    conflicts: usize,
-    random: i64,
+    since: Instant,
+    unix_ms: u64,
 }
 
 impl Turn {
-    /// Begins the turn of `leader`, whose serial key is `key`.
+    /// Begins a turn. `cached` is the actor as an earlier turn left it, whether or not that was committed.
     pub fn begin(
-        now: Instant,
-        leader: Arc<ClaimedJob>,
-        key: StateKey,
-        cached: Option<(State, Instant)>,
-        random: i64,
-    ) -> (Self, Action) {
-        // A job that arrived well after the last turn probably has no followers. An at-most-once job cannot run again.
-        let is_idle = cached
-            .as_ref()
-            .is_some_and(|(_, ended)| leader.due_for <= now.saturating_since(*ended) / 2);
-        let is_trusted = is_idle && !leader.spec.terms.at_most_once;
-        let mut turn = Self {
-            key,
-            jobs: vec![leader],
-            base: cached.unwrap_or_default().0,
-            is_confirmed: false,
-            failure: None,
-            results: Vec::new(),
-            record: None,
-            sent: Vec::new(),
-            units: 0,
-            since: (now, now),
-            conflicts: 0,
-            random,
-        };
-        let action = if is_trusted { turn.handle_first(now) } else { turn.load() };
-        (turn, action)
-    }
-
-    fn load(&self) -> Action {
-        // Without followers, only a stale state can conflict.
-        let is_alone = self.conflicts > 1 || self.jobs[0].spec.terms.at_most_once;
-        let max = if is_alone { 0 } else { TURN_MESSAGES_MAX - 1 };
-        Action::Read(ReadTurn { key: self.key.clone(), known: self.base.version, max })
-    }
-
-    fn handle_first(&mut self, now: Instant) -> Action {
-        (self.results, self.sent, self.units, self.since) = (Vec::new(), Vec::new(), 0, (now, now));
-        Action::Handle(self.jobs[0].clone(), self.base.record.clone())
-    }
-
-    /// Continues after [`Action::Read`]. `is_welcome` selects the jobs that are this actor's messages.
-    pub fn read(
-        &mut self,
-        now: Instant,
-        response: StoreResult<(State, Vec<Arc<JobSpec>>)>,
-        is_welcome: impl Fn(&JobSpec) -> bool,
+        (now, unix_ms): (Instant, u64),
+        task: Task,
+        codec: Arc<dyn Codec>,
+        cached: Option<Decoded>,
     ) -> Action {
-        let (state, next) = match response {
-            Ok(found) => found,
-            Err(error) => return postpone(format!("failed to read the actor's state: {error}")),
+        let cached = cached.filter(|it| it.record == task.record);
+        let mut actor = match cached.map_or_else(|| Decoded::load(&*codec, task.record.clone()), Ok)
+        {
+            Ok(actor) => actor,
+            Err(error) => {
+                let symptom = xxh3_64(error.as_bytes());
+                return Action::End(Ran::Unfit { symptom, error: Some(error) }, None);
+            }
         };
-        match self.failure.take() {
-            _ if state.version != self.base.version => self.base = state,
-            Some(end) => return Action::End(end, Some(self.base.clone())),
-            None => {}
+        let symptom = actor.unknown_fields().map(|names| xxh3_64(names.as_bytes()));
+        if let Some(symptom) = symptom.filter(|_| symptom != task.tolerates) {
+            return Action::End(Ran::Unfit { symptom, error: None }, Some(actor));
         }
-        self.is_confirmed = true;
-        self.jobs.truncate(1);
-        self.jobs.extend(followers(&self.jobs[0], next, is_welcome));
-        self.handle_first(now)
+        let mut timers = actor.timers.clone();
+        timers.keep_live(&task.timers);
+        let desk = Desk { state: actor.state.take(), timers: timers.clone(), ..Desk::default() };
+        let outcome = Outcome::default();
+        Box::new(Self { task, codec, actor, timers, outcome, units: 0, since: now, unix_ms })
+            .next(now, desk)
+    }
+
+    /// Returns the message to run, and whether it is the first of the turn.
+    pub fn message(&self) -> (&Arc<ClaimedJob>, bool) {
+        let nth = self.outcome.answers.len();
+        (&self.task.messages[nth], nth == 0)
+    }
+
+    fn next(self: Box<Self>, now: Instant, mut desk: Desk) -> Action {
+        let spec = &self.message().0.spec;
+        // Version 0.1.2 fires a timer without looking at the record.
+        if spec.origin == timer_origin() {
+            if !desk.timers.has(spec.id) {
+                return self.handled(
+                    now,
+                    Ok(Answer { result: "null".into(), ran: Duration::ZERO }),
+                    desk,
+                );
+            }
+            desk.jobs.extend(desk.timers.fire(spec, Duration::ZERO, &self.task.owner.node));
+        }
+        Action::Handle(self, desk)
     }
 
     /// Continues after [`Action::Handle`].
-    pub fn handled(&mut self, now: Instant, effects: Result<Handled, AttemptEnd>) -> Action {
-        let Handled { result, record, jobs } = match effects {
-            Ok(handled) => handled,
-            Err(_) if !self.results.is_empty() => return self.commit(),
-            Err(end) if self.is_confirmed => return Action::End(end, Some(self.base.clone())),
-            Err(end) => {
-                self.failure = Some(end);
-                return self.load();
+    pub fn handled(
+        mut self: Box<Self>,
+        now: Instant,
+        end: Result<Answer, Failure>,
+        mut desk: Desk,
+    ) -> Action {
+        let answer = match end {
+            Ok(answer) => answer,
+            Err(failure) if self.outcome.answers.is_empty() => {
+                return Action::End(Ran::Failed(failure), None);
+            }
+            Err(_) => {
+                self.task.messages.truncate(self.outcome.answers.len());
+                return Self::begin((now, self.unix_ms), self.task, self.codec, None);
             }
         };
-        self.units +=
-            result.len() / 1_024 + jobs.iter().map(|job| insert_units(&job.spec)).sum::<usize>();
-        self.results.push((result, now.saturating_since(self.since.1)));
-        self.sent.extend(jobs);
-        (self.record, self.since.1) = (record, now);
-        let has_room =
-            self.units < BATCH_UNITS_MAX && now.saturating_since(self.since.0) < TURN_TIME_MAX;
-        match self.jobs.get(self.results.len()).filter(|_| has_room) {
-            Some(next) => Action::Handle(next.clone(), self.record.clone()),
-            None => self.commit(),
+        let jobs = desk.jobs.iter().map(|job| &job.spec).chain([&self.message().0.spec]);
+        let signals = desk.signals.iter().map(|signal| 1 + signal.payload.len() / 1_024);
+        self.units += jobs.map(|job| insert_units(job)).chain(signals).sum::<usize>()
+            + answer.result.len() / 1_024;
+        self.outcome.answers.push(answer);
+        self.outcome.jobs.append(&mut desk.jobs);
+        self.outcome.signals.append(&mut desk.signals);
+        let has_room = self.units < BATCH_UNITS_MAX && now < self.since + TURN_TIME_MAX;
+        if has_room && !desk.is_deleted && self.outcome.answers.len() < self.task.messages.len() {
+            return self.next(now, desk);
+        }
+        self.end(desk)
+    }
+
+    fn end(self, desk: Desk) -> Action {
+        let Self { task, codec, actor, mut outcome, .. } = self;
+        if desk.is_deleted {
+            return Action::End(Ran::Done(outcome), None);
+        }
+        let new_timers = (desk.timers != self.timers).then(|| desk.timers.clone());
+        let state = desk.state.ok_or_else(|| "was not returned by the handler".to_owned());
+        match state.and_then(|state| actor.save(&*codec, state, new_timers, self.unix_ms)) {
+            Ok(actor) => {
+                (outcome.record, outcome.timers) = (actor.record.clone(), desk.timers);
+                Action::End(Ran::Done(outcome), Some(actor))
+            }
+            Err(_) if outcome.answers.len() > 1 => {
+                Action::End(Ran::Split(outcome.answers.len()), None)
+            }
+            Err(error) => {
+                let end =
+                    AttemptEnd::Permanent(format!("the new state of `{}` {error}", task.key.key));
+                Action::End(
+                    Ran::Failed(Failure { ran: outcome.answers[0].ran, ..end.into() }),
+                    None,
+                )
+            }
         }
     }
-
-    fn commit(&mut self) -> Action {
-        let finished = self.jobs.iter().zip(&self.results).skip(1);
-        Action::Commit(CommitTurn {
-            leader: Some((self.jobs[0].claim(), self.results[0].0.clone())),
-            followers: finished.map(|(job, (result, _))| (job.spec.id, result.clone())).collect(),
-            change: Some((self.key.clone(), self.base.version, self.new_state())),
-            jobs: std::mem::take(&mut self.sent),
-        })
-    }
-
-    fn new_state(&self) -> State {
-        self.base.with(self.record.clone(), self.random)
-    }
-
-    /// Continues after [`Action::Commit`].
-    pub fn committed(&mut self, response: StoreResult<Committed>) -> Action {
-        match response {
-            Ok(Committed::Done { .. }) => {
-                let (result, state) = (self.results[0].0.clone(), self.new_state());
-                let finished = self.jobs.drain(1..).zip(self.results.drain(1..));
-                let followers = finished.map(|(job, (result, ran))| (job, result, ran)).collect();
-                Action::End(AttemptEnd::Led { result, followers }, Some(state))
-            }
-            Ok(Committed::Conflict) if self.conflicts < 2 => {
-                self.conflicts += 1;
-                self.load()
-            }
-            Ok(_) => postpone("the actor has moved to another node".into()),
-            Err(error) if error.is_retryable() => postpone(format!("failed to commit: {error}")),
-            // A commit that the database refuses must not block the key for ever.
-            Err(_) if self.results.len() > 1 => {
-                self.conflicts = 2;
-                self.load()
-            }
-            Err(error) => Action::End(
-                AttemptEnd::Retry { error: format!("failed to commit: {error}"), after: None },
-                None,
-            ),
-        }
-    }
-}
-
-/// If the turn was committed after all, the store ignores this end.
-fn postpone(error: String) -> Action {
-    Action::End(AttemptEnd::NotStarted { error, delay: LAPSE_PAUSE / 4 }, None)
 }

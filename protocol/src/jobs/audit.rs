@@ -1,7 +1,7 @@
 //! The comparison of the claims that the store lists for a node with the jobs that the node holds.
 //!
-//! An [`Audit`] begins with the store's listing and visits the deque and then the executor. Each
-//! removes the jobs that it holds. Jobs move only in that direction, so none can slip between the
+//! An [`Audit`] begins with the store's listing and visits the deque, the executor and the host of actors.
+//! Each removes the jobs that it holds. Jobs move only in that direction, so none can slip between the
 //! two. The differences that remain may be due to requests in flight, so
 //! [`Orphans`](super::lease::Orphans) repairs only those that persist.
 
@@ -38,5 +38,13 @@ impl Audit {
         let listed = forgotten.iter().copied().chain(stranded.iter().map(|it| it.claim)).collect();
         let (disowned, starting_since) = (Vec::new(), None);
         Self { generation, sent_at, listed, forgotten, stranded, disowned, starting_since }
+    }
+
+    /// Removes claims that the node holds. `starting_since` is the time of an unanswered request that may
+    /// have started others.
+    pub(crate) fn confirm(&mut self, held: &BTreeSet<Claim>, starting_since: Option<Instant>) {
+        self.forgotten.retain(|claim| !held.contains(claim));
+        self.stranded.retain(|running| !held.contains(&running.claim));
+        self.starting_since = self.starting_since.into_iter().chain(starting_since).min();
     }
 }

@@ -241,8 +241,7 @@ impl Executor {
     /// that the store did not list.
     pub fn audit(&self, audit: &mut Audit) {
         let held: BTreeSet<Claim> = self.jobs.values().map(|held| held.job.claim()).collect();
-        audit.forgotten.retain(|claim| !held.contains(claim));
-        audit.stranded.retain(|running| !held.contains(&running.claim));
+        audit.confirm(&held, None);
         let runs = |held: &&Held| matches!(held.stage, Stage::Running { is_disowned: false, .. });
         let running = self.jobs.values().filter(runs).map(|held| held.job.claim());
         audit.disowned = running.filter(|claim| !audit.listed.contains(claim)).collect();
@@ -555,10 +554,7 @@ impl Executor {
             (Disposition::RetryAfter { .. }, _) | (Disposition::GivenUp { .. }, true)
         );
         if let Some(peers) = self.peers.as_ref().filter(|_| moves) {
-            // An actor's messages are pinned only for the sake of its cached state.
-            let pinned = spec.pinned && !(is_unfit && spec.is_message());
-            held.retry_on =
-                peers.successor(&crate::job::JobSpec { pinned, ..(**spec).clone() }).cloned();
+            held.retry_on = peers.successor(spec).cloned();
         }
         let may_wait = !held.is_cancelled && !held.is_urgent && may_delay(&held.job, &disposition);
         if held.job.permit == Permit::Scarce {
@@ -656,23 +652,8 @@ impl Executor {
             // The store cancels a job whose start is undone after its cancellation.
             _ => (Disposition::Cancelled, Duration::ZERO),
         };
-        let failed = matches!(disposition, Disposition::Dead(_) | Disposition::RetryAfter { .. });
-        let (recorded, again_in, error) = match disposition {
-            Disposition::Succeeded(result) => (Some(Recorded::Succeeded(result)), None, None),
-            Disposition::Dead(error) => {
-                let attempts = job.attempt;
-                (Some(Recorded::Dead { error: error.clone(), attempts }), None, Some(error))
-            }
-            Disposition::Cancelled => (Some(Recorded::Cancelled), None, None),
-            Disposition::Snoozed { delay, .. } => (None, Some(delay), None),
-            Disposition::Interrupted(error) => {
-                let attempts = job.attempt;
-                (Some(Recorded::Interrupted { error: error.clone(), attempts }), None, Some(error))
-            }
-            Disposition::RetryAfter { delay, error } | Disposition::GivenUp { delay, error } => {
-                (None, Some(delay), Some(error))
-            }
-        };
+        let (failed, again_in) = (disposition.is_failure(), disposition.delay());
+        let (recorded, error) = disposition.into_outcome(job.attempt);
         // Snoozes and cancellations say nothing about the node. The retries of a pinned job stay here,
         // so one bad job could look like a broken node.
         let is_repeat = job.spec.pinned && job.attempt > 1;
@@ -1073,7 +1054,7 @@ fn may_delay(job: &ClaimedJob, disposition: &Disposition) -> bool {
 }
 
 /// Replaces the text of `disposition` with an ASCII error, which every store can hold.
-fn replace_text(disposition: &mut Disposition, reason: &str) {
+pub(crate) fn replace_text(disposition: &mut Disposition, reason: &str) {
     let printable = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
     let reason: String = reason.chars().take(REJECTION_CHARS_MAX).map(printable).collect();
     match disposition {

@@ -17,3 +17,4 @@ pub mod quarantine;
 pub mod roles;
 pub mod runners;
 pub mod steal;
+pub mod tidings;

@@ -14,11 +14,13 @@
 
 mod early;
 mod lookups;
+mod pace;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use early::EarlyLookups;
 use lookups::LookupQueue;
+use pace::Pace;
 
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
@@ -47,6 +49,15 @@ pub enum Input {
         waiter: WaiterId,
         /// The job.
         job: JobId,
+    },
+    /// A caller waits for a job that this client has just enqueued.
+    AwaitOwn {
+        /// The caller.
+        waiter: WaiterId,
+        /// The job.
+        job: JobId,
+        /// The job's handler, whose recent jobs decide when it is looked up.
+        handler: &'static str,
     },
     /// The answer to [`Effect::FindAbandoned`]: the callers that wait no longer.
     Abandoned(HashSet<WaiterId>),
@@ -124,6 +135,7 @@ pub struct Outcomes {
     recent: HashMap<JobId, Recorded>,
     /// The jobs in `recent`, the oldest first.
     recent_order: VecDeque<JobId>,
+    pace: Pace,
     to_look_up: LookupQueue,
     early: EarlyLookups,
     has_hints: bool,
@@ -163,6 +175,7 @@ impl Outcomes {
             waiting_count: 0,
             recent: HashMap::new(),
             recent_order: VecDeque::new(),
+            pace: Pace::default(),
             to_look_up: LookupQueue::default(),
             early: EarlyLookups::default(),
             has_hints: true,
@@ -202,6 +215,18 @@ impl Outcomes {
         self.effects.push_back(Effect::Answer { waiter, answer });
     }
 
+    fn wait_for_own(&mut self, now: Instant, waiter: WaiterId, job: JobId, handler: &'static str) {
+        let is_known = self.recent.contains_key(&job) || self.waiting.contains_key(&job);
+        if is_known || self.node.is_none() || self.waiting_count >= AWAITS_MAX {
+            return self.wait(now, waiter, job, false);
+        }
+        self.waiting.insert(job, vec![waiter]);
+        self.waiting_count += 1;
+        self.late.extend(self.looking.then_some(waiter));
+        self.to_look_up.add_turn(job);
+        self.pace.add(now, job, handler);
+    }
+
     fn abandoned(&mut self, gave_up: &HashSet<WaiterId>) {
         self.waiting.retain(|_, waiters| {
             let before = waiters.len();
@@ -210,6 +235,7 @@ impl Outcomes {
             !waiters.is_empty()
         });
         self.late.retain(|waiter| !gave_up.contains(waiter));
+        self.pace.retain(|job| self.waiting.contains_key(job));
         self.to_look_up.begin_turns(|job| self.waiting.contains_key(job));
         self.look_up();
     }
@@ -328,17 +354,31 @@ impl Machine for Outcomes {
         match input {
             Input::Await { waiter, job } => self.wait(now, waiter, job, false),
             Input::AwaitNew { waiter, job } => self.wait(now, waiter, job, true),
+            Input::AwaitOwn { waiter, job, handler } => {
+                self.wait_for_own(now, waiter, job, handler)
+            }
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),
             Input::Cancelled(cancelled) => self.cancelled(cancelled),
             Input::EndedElsewhere(jobs) => self.may_have_ended(jobs),
-            Input::LookedUp { asked, answer } => self.looked_up(asked, answer),
+            Input::LookedUp { asked, answer } => {
+                let paced = self.pace.among(&asked);
+                self.looked_up(asked, answer);
+                for job in paced {
+                    if self.pace.looked_up(now, job, !self.waiting.contains_key(&job)) {
+                        self.early.add(now, job);
+                    }
+                }
+            }
         }
     }
 
     fn handle_timeout(&mut self, now: Instant) {
         if self.tell_at.is_some_and(|at| at <= now) {
             self.tell_origins(now);
+        }
+        while let Some(job) = self.pace.pop(now) {
+            self.to_look_up.mention(job);
         }
         for job in self.early.take(now, |job| self.waiting.contains_key(job)) {
             self.to_look_up.mention(job);
@@ -357,7 +397,7 @@ impl Machine for Outcomes {
     fn poll_timeout(&self) -> Option<Instant> {
         let poll = self.node.as_ref().map(|node| node.next_poll);
         let early = self.early.next_deadline();
-        poll.into_iter().chain(self.tell_at).chain(early).min()
+        poll.into_iter().chain(self.tell_at).chain(early).chain(self.pace.next_deadline()).min()
     }
 }
 

@@ -69,18 +69,18 @@ pub fn poll_jitter(id: &NodeId, period: Duration) -> Duration {
 
 /// What a node has heard of the store since its last claim.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct News {
+pub(crate) struct News {
     /// The highest priority that was reported. Queued jobs below it make room.
-    pub(super) priority: Option<i16>,
+    pub(crate) priority: Option<i16>,
     /// Whether a due job was reported, which some member of the group has to take.
     has_job: bool,
     /// Whether a small claim came back full, so that the next one shows if there is a backlog.
-    pub(super) is_probe: bool,
+    pub(crate) is_probe: bool,
 }
 
 /// How a claim that has succeeded compares with its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fill {
+pub(crate) enum Fill {
     /// It got fewer jobs than it asked for.
     Short,
     /// It got all of a small share, which is no sign of a backlog yet.
@@ -108,7 +108,7 @@ struct Looks {
 
 /// The timing of a node's claims and looks.
 #[derive(Debug, Default)]
-pub(super) struct Poller {
+pub(crate) struct Poller {
     /// The poll interval with this node's jitter.
     interval: Duration,
     wakes: Wakes,
@@ -135,7 +135,7 @@ pub(super) struct Poller {
 
 impl Poller {
     /// Creates a poller whose first claim is due at once.
-    pub(super) fn new(id: &NodeId, config: PollConfig) -> Self {
+    pub(crate) fn new(id: &NodeId, config: PollConfig) -> Self {
         let interval = config.poll_interval.saturating_add(poll_jitter(id, config.protocol_period));
         Self { interval, claim_at: Some(Instant::ZERO), ..Self::default() }
     }
@@ -143,19 +143,19 @@ impl Poller {
     // What the node hears of the store.
 
     /// The node has a new lease, so the store is available and has requeued its earlier jobs.
-    pub(super) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         (self.failures, self.blocked_until, self.empty) = (0, Instant::ZERO, None);
         self.forget_look();
     }
 
     /// The store may have jobs again, which no other member needs to hear of.
-    pub(super) fn changed(&mut self, priority: Option<i16>) -> &mut News {
+    pub(crate) fn changed(&mut self, priority: Option<i16>) -> &mut News {
         let news = self.news.get_or_insert_default();
         news.priority = news.priority.max(priority);
         news
     }
 
-    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, roles: &Roles) {
+    pub(crate) fn nudged(&mut self, now: Instant, nudge: Nudge, roles: &Roles) {
         if nudge == Nudge::WAKE {
             self.wakes.received(now, roles);
             self.changed(Some(nudge.priority));
@@ -165,7 +165,7 @@ impl Poller {
     }
 
     /// The store has a job, or will have one.
-    pub(super) fn reported(&mut self, now: Instant, Nudge { priority, due_in }: Nudge) {
+    pub(crate) fn reported(&mut self, now: Instant, Nudge { priority, due_in }: Nudge) {
         if due_in.is_zero() {
             self.changed(Some(priority)).has_job = true;
             return;
@@ -176,7 +176,7 @@ impl Poller {
         self.expected = Some((at.min(now + due_in), highest.max(priority)));
     }
 
-    pub(super) fn notice(&mut self, now: Instant, notice: Notice, roles: &Roles) {
+    pub(crate) fn notice(&mut self, now: Instant, notice: Notice, roles: &Roles) {
         match notice {
             Notice::Nudge(nudge) | Notice::For(_, nudge) => {
                 // Jobs whose prerequisites have finished may still have a delay.
@@ -200,12 +200,12 @@ impl Poller {
     }
 
     /// This node has moved a retry to a peer, which is to claim it first.
-    pub(super) fn moved_retry(&mut self, due_at: Instant) {
+    pub(crate) fn moved_retry(&mut self, due_at: Instant) {
         self.retries_until = self.retries_until.max(due_at);
     }
 
     /// Takes in the answer to a look. Returns `true` if it is a poll that has found jobs.
-    pub(super) fn looked(&mut self, now: Instant, upcoming: &Upcoming, roles: &Roles) -> bool {
+    pub(crate) fn looked(&mut self, now: Instant, upcoming: &Upcoming, roles: &Roles) -> bool {
         let has_found = std::mem::take(&mut self.looks.is_poll) && !upcoming.tenants.is_empty();
         let is_moved = |due_in| now + due_in < self.retries_until + RETRY_HEAD_START;
         let due_in =
@@ -234,13 +234,13 @@ impl Poller {
 
     /// Returns `true` if a claim may find jobs. The long period of a fallback poll does not apply
     /// to a deque that has just run low.
-    pub(super) fn is_due(&self, now: Instant, has_run_low: bool, roles: &Roles) -> bool {
+    pub(crate) fn is_due(&self, now: Instant, has_run_low: bool, roles: &Roles) -> bool {
         let period = self.period(roles);
         self.due_at(if has_run_low { period.min(self.interval) } else { period }) <= now
     }
 
     /// Returns `true` if no claim may be sent yet.
-    pub(super) fn is_backing_off(&self, now: Instant) -> bool {
+    pub(crate) fn is_backing_off(&self, now: Instant) -> bool {
         now < self.blocked_until
     }
 
@@ -251,13 +251,13 @@ impl Poller {
     }
 
     /// Takes the news for the next claim.
-    pub(super) fn take_news(&mut self) -> News {
+    pub(crate) fn take_news(&mut self) -> News {
         self.empty = self.empty.filter(|_| self.news.is_none());
         self.news.take().unwrap_or_default()
     }
 
     /// The node has no room for a claim that is due.
-    pub(super) fn decline(&mut self, now: Instant, news: News, roles: &Roles) {
+    pub(crate) fn decline(&mut self, now: Instant, news: News, roles: &Roles) {
         if news.has_job || news.is_probe || self.window.is_some() {
             self.wakes.request();
         }
@@ -268,7 +268,7 @@ impl Poller {
     }
 
     /// Sets the timers of a node that has no claim in flight.
-    pub(super) fn wait(&mut self, now: Instant, is_low: bool, roles: &Roles) {
+    pub(crate) fn wait(&mut self, now: Instant, is_low: bool, roles: &Roles) {
         let due_at = self.due_at(self.period(roles));
         self.is_content = due_at <= now || !(is_low || self.news.is_some());
         self.claim_at = match self.window {
@@ -280,24 +280,24 @@ impl Poller {
     }
 
     /// Sends no claim before `until`, and then one for a job of this priority.
-    pub(super) fn defer(&mut self, until: Instant, priority: i16) {
+    pub(crate) fn defer(&mut self, until: Instant, priority: i16) {
         self.blocked_until = until;
         self.changed(Some(priority));
     }
 
     /// A claim is in flight from now on.
-    pub(super) fn begin_claim(&mut self) {
+    pub(crate) fn begin_claim(&mut self) {
         (self.empty, self.claim_at, self.is_content) = (None, None, false);
     }
 
-    pub(super) fn failed(&mut self, now: Instant) {
+    pub(crate) fn failed(&mut self, now: Instant) {
         self.blocked_until = now + backoff(CLAIM_BACKOFF, self.failures, CLAIM_BACKOFF_MAX);
         self.failures = self.failures.saturating_add(1);
         self.wakes.remind(now, self.interval);
     }
 
     /// Takes in the answer to a claim that was sent for `news`. Returns `true` if the store is empty.
-    pub(super) fn claimed(
+    pub(crate) fn claimed(
         &mut self,
         now: Instant,
         news: News,
@@ -338,7 +338,7 @@ impl Poller {
 
     /// Wakes the peers that may be able to run the jobs which a claim has excluded, or else drops a
     /// wake that an empty store has made pointless.
-    pub(super) fn wake_for_excluded(
+    pub(crate) fn wake_for_excluded(
         &mut self,
         now: Instant,
         (news, got): (News, usize),
@@ -358,17 +358,17 @@ impl Poller {
     }
 
     /// Returns `true` if the last claim came back full, which indicates a backlog.
-    pub(super) fn was_full(&self) -> bool {
+    pub(crate) fn was_full(&self) -> bool {
         self.was_full
     }
 
     /// Returns `true` during a window, when no peer is polling.
-    pub(super) fn is_in_window(&self) -> bool {
+    pub(crate) fn is_in_window(&self) -> bool {
         self.window.is_some()
     }
 
     /// Returns `true` if polls are frequent, so that they should cause no steal requests.
-    pub(super) fn is_polling_quickly(&self, roles: &Roles) -> bool {
+    pub(crate) fn is_polling_quickly(&self, roles: &Roles) -> bool {
         self.is_in_window() || (self.is_unannounced && roles.finds_unannounced())
     }
 
@@ -388,7 +388,7 @@ impl Poller {
     // Looks and wakes.
 
     /// Returns `true` if a look has to follow a short claim, to learn when the next job is due.
-    pub(super) fn look_after_claim(&mut self, now: Instant) -> bool {
+    pub(crate) fn look_after_claim(&mut self, now: Instant) -> bool {
         let looks = now >= self.looks.quiet_until && self.window.is_none();
         self.looks.is_fresh |= looks;
         looks
@@ -410,7 +410,7 @@ impl Poller {
     }
 
     /// Handles the deadlines that have passed. Returns `true` if the node has to look into the store.
-    pub(super) fn handle_timeout(&mut self, now: Instant, roles: &Roles) -> bool {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, roles: &Roles) -> bool {
         self.claim_at.take_if(|at| *at <= now);
         if let Some((_, priority)) = self.expected.take_if(|(at, _)| *at <= now) {
             self.forget_look();
@@ -428,11 +428,11 @@ impl Poller {
     }
 
     /// Returns `true` if the group must be woken now.
-    pub(super) fn take_wake(&mut self, now: Instant, roles: &Roles) -> bool {
+    pub(crate) fn take_wake(&mut self, now: Instant, roles: &Roles) -> bool {
         self.wakes.take_due(now, roles)
     }
 
-    pub(super) fn poll_timeout(&self, roles: &Roles) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self, roles: &Roles) -> Option<Instant> {
         let expected = self.expected.map(|(at, _)| at);
         let deadlines = [self.claim_at, self.look_at(roles), self.window, expected];
         deadlines.into_iter().chain([self.wakes.poll_timeout()]).flatten().min()

@@ -42,7 +42,7 @@ impl Colleague {
 }
 
 /// The roles, as one node sees them.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Roles {
     me: NodeId,
     here: HandlersDigest,

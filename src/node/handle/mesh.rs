@@ -31,6 +31,7 @@ use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
 use meshwork_actors::runtime::overseer::{Joining, Seeding, StopReason};
+use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::activity::ByName;
 use meshwork_protocol::id::{Generation, JobId, NodeId, QueueName};
@@ -50,6 +51,7 @@ use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::watch;
 
+use crate::handler::effects::may_send;
 use crate::handler::enqueuer::Enqueuer;
 use crate::handler::late::LateData;
 use crate::node::config::keys::Exposure;
@@ -146,6 +148,7 @@ pub(crate) struct Instruments {
 
 struct Handles {
     pause_stealer: Recipient<PauseStealer>,
+    singletons: Recipient<CallSingleton>,
     record: WiringRecord,
     members: Addr<MembershipStore>,
     round_trips: Recipient<ReadRoundTrips>,
@@ -238,6 +241,7 @@ impl Mesh {
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
             pause_stealer: wired.pause_stealer,
+            singletons: wired.singletons,
             record: wired.record,
             members: wired.members,
             round_trips: wired.round_trips,
@@ -334,7 +338,11 @@ impl Mesh {
         &self.0.history
     }
 
-    pub(super) fn enqueuer(&self) -> &Enqueuer {
+    pub(crate) fn singleton_router(&self) -> &Recipient<CallSingleton> {
+        &self.0.wired.singletons
+    }
+
+    pub(crate) fn enqueuer(&self) -> &Enqueuer {
         &self.0.enqueuer
     }
 
@@ -416,6 +424,7 @@ impl Mesh {
     /// the error [is retryable](EnqueueError::is_retryable), it is safe to send the same `Enqueue`
     /// again.
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
+        may_send()?;
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
         }
@@ -443,6 +452,7 @@ impl Mesh {
         client: &impl tokio_postgres::GenericClient,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
+        may_send()?;
         self.0.enqueuer.enqueue_in(client, job).await
     }
 
@@ -469,6 +479,7 @@ impl Mesh {
     ///
     /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
+        may_send()?;
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
         }

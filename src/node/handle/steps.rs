@@ -20,6 +20,7 @@ impl Mesh {
     /// Returns a [`SignalError`] if the request is invalid, if the job is unknown, has finished or has
     /// too many unread signals, or if the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
+        crate::handler::effects::may_send()?;
         self.admin().signal(signal).await
     }
 
@@ -53,6 +54,7 @@ impl Mesh {
         signal: SendSignal,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
+        crate::handler::effects::may_send()?;
         let (affinity, spec) = self.enqueuer().place(job.into_untyped()?);
         let job = NewJob { spec: spec.into(), affinity, claim: false, start: false };
         Ok(Ticket::of_request(job.spec.id, self.admin().signal_or_start(signal, job).await?))

@@ -8,7 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
+use actix::{MailboxError, Message, Recipient};
+use futures_util::future::{LocalBoxFuture, join_all, try_join};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use meshwork_actors::jobs::messages::{AwaitIdle, CancelAll, CloseDeque, CloseStealer};
@@ -18,6 +19,7 @@ use meshwork_actors::passes::messages::StopWorkers;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::overseer::StopReason;
 use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::singletons::messages::AwaitSingletons;
 use meshwork_actors::store::messages::{AskStore, Close};
 use meshwork_protocol::jobs::drain::{Answer, Drain, Effect, Input, Report, Step};
 use meshwork_protocol::limits::STOP_STEP_LIMIT;
@@ -167,7 +169,9 @@ impl End {
                 match effect {
                     Effect::CloseStealer => self.recipients.close_stealer.do_send(CloseStealer),
                     // Whether it is idle is asked again when it counts.
-                    Effect::CloseExecutor => self.recipients.await_idle.do_send(AwaitIdle),
+                    Effect::CloseExecutor => {
+                        self.recipients.await_idle.iter().for_each(|it| it.do_send(AwaitIdle));
+                    }
                     Effect::Do(step) => steps.push(self.step(step)),
                     Effect::Release(claims) => {
                         let owner = self.recipients.identity.owner();
@@ -200,12 +204,17 @@ impl End {
     fn step(&mut self, step: Step) -> LocalBoxFuture<'static, Input> {
         let it = &self.recipients;
         let done = move |_| Answer::Done(step);
+        // Singletons see the request for a shutdown and its deadline themselves.
+        let and_singletons = |handlers: LocalBoxFuture<'static, Result<(), MailboxError>>| {
+            let all = try_join(handlers, it.await_singletons.send(AwaitSingletons));
+            answer(step, all, move |_| Answer::Done(step))
+        };
         match step {
             Step::CloseDeque => answer(step, it.close_deque.send(CloseDeque), Answer::Closed),
             // It comes with the claims.
             Step::Release => std::future::pending().boxed_local(),
-            Step::AwaitHandlers => answer(step, it.await_idle.send(AwaitIdle), done),
-            Step::CancelHandlers => answer(step, it.cancel.send(CancelAll), done),
+            Step::AwaitHandlers => and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local()),
+            Step::CancelHandlers => and_singletons(ask_all(&it.cancel, || CancelAll).boxed_local()),
             #[cfg(target_os = "linux")]
             Step::StopWorkers if let Some(workers) = &it.stop_workers => {
                 answer(step, workers.send(StopWorkers), done)
@@ -231,6 +240,14 @@ impl End {
     fn nothing(step: Step) -> LocalBoxFuture<'static, Input> {
         std::future::ready(Input::Answered(Answer::Done(step))).boxed_local()
     }
+}
+
+/// Sends a message to each recipient, and completes when all have answered.
+fn ask_all<M: Message<Result = ()> + Send + 'static>(
+    recipients: &[Recipient<M>],
+    message: fn() -> M,
+) -> impl Future<Output = Result<(), MailboxError>> + use<M> {
+    join_all(recipients.iter().map(|it| it.send(message()))).map(|all| all.into_iter().collect())
 }
 
 /// The input that an answer is; an error says that nobody answers.

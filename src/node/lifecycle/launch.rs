@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meshwork_actors::durable::actor_host::StoreRecipients;
+use meshwork_actors::durable::stage::Codecs;
 use meshwork_actors::jobs::hooks::Hook;
 use meshwork_actors::jobs::runner::{Extensions, Handlers};
 use meshwork_actors::runtime::clock::Clock;
@@ -20,6 +22,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::notices::Notices;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::Transactions;
+use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::jobs::lease::LeaseHolder;
@@ -31,8 +34,8 @@ use meshwork_protocol::store::retention::Pruner;
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
-use crate::durable::{singleton, turns};
 use crate::handler::blocking::Threads;
+use crate::handler::chunk_turns;
 use crate::handler::late::LateData;
 #[cfg(target_os = "linux")]
 use crate::handler::options::JobOptions;
@@ -57,6 +60,7 @@ use crate::wiring::node::{JobSetup, Parts, Wired, wire};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::PassParts;
 use crate::wiring::placement::{Arbiters, Placement};
+use crate::wiring::singletons::{Definition, Singletons};
 
 /// The code and values that the embedding program supplies, as opposed to its settings.
 pub(crate) struct Program {
@@ -65,7 +69,7 @@ pub(crate) struct Program {
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
     pub(crate) hooks: Vec<Box<dyn Hook>>,
-    pub(crate) singletons: BTreeMap<String, singleton::Create>,
+    pub(crate) singletons: BTreeMap<String, Definition>,
     /// Blocking handlers, which can be registered only once their thread pool exists.
     pub(crate) blocking: Vec<Box<dyn FnOnce(Threads) -> Registration + Send>>,
     /// The defaults of mesh-wide limits.
@@ -101,6 +105,10 @@ pub(crate) struct Runners {
     pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
     pub(crate) extensions: Extensions,
+    /// The settings of a host that runs all messages, without limits.
+    pub(crate) host: HostConfig,
+    pub(crate) host_store: StoreRecipients,
+    pub(crate) codecs: Arc<Codecs>,
 }
 
 /// A node whose actors are running, before it has a handle.
@@ -169,7 +177,7 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<LateData>(), late.clone());
     let (shutdown, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
-    let Registered { handlers, here, all, known, max_attempts, limits, groups } =
+    let Registered { handlers, here, all, known, max_attempts, limits, chunks, types, codecs } =
         program.handlers.register(&program.data, config.slots)?;
     let here = here.in_queues(checked.queues.clone());
     let sharing = Sharing {
@@ -179,12 +187,14 @@ pub(crate) async fn start_actors(
     };
     let mut extensions = Extensions::new(std::mem::take(&mut program.data));
     system::on_system_arbiter().await?;
-    for name in program.singletons.keys() {
-        let invalid = |e| StartError::Registration { name: name.clone(), problem: format!("{e}") };
-        meshwork_protocol::id::HandlerName::new(name).map_err(invalid)?;
+    for (name, singleton) in &program.singletons {
+        if let Some(problem) = singleton.problem.clone() {
+            return Err(StartError::Registration { name: name.clone(), problem });
+        }
     }
     let hooks: Arc<[_]> = std::mem::take(&mut program.hooks).into();
-    let handlers = turns::lead(handlers, groups, hooks.clone(), sharing.clone());
+    let handlers = chunk_turns::lead(handlers, &chunks, hooks.clone(), sharing.clone());
+    let host = machines::host(&config, (here.clone(), known), (&handlers, types), sharing);
 
     if config.slots == 0 {
         // A node that runs nothing claims nothing and steals nothing.
@@ -194,7 +204,8 @@ pub(crate) async fn start_actors(
     let Ports { gossip, steal, advertised_gossip, advertised_steal } = Ports::bind(&checked)?;
     checked.exposure.log(&checked.keyring);
 
-    let arbiters = Arbiters::new(&program.placement).map_err(StartError::Arbiter)?;
+    let has_actors = config.slots > 0 && !codecs.is_empty();
+    let arbiters = Arbiters::new(&program.placement, has_actors).map_err(StartError::Arbiter)?;
     let (deaths, reports) = Deaths::new();
     let opened = start::open(&config, &arbiters, &deaths, &checked.id).await;
     let Opened { handle: store, own: own_store, notices } = match opened {
@@ -285,7 +296,9 @@ pub(crate) async fn start_actors(
             [advertised_gossip, advertised_steal],
             checked.tags,
         ),
-        jobs: machines::jobs(&config, &identity, known, leases, &sharing),
+        jobs: machines::jobs(&config, &identity, leases, &host),
+        host: host.clone(),
+        codecs: codecs.clone(),
         setup: JobSetup {
             slots: config.slots,
             stealing: config.stealing,
@@ -298,6 +311,12 @@ pub(crate) async fn start_actors(
             cancel_grace: config.cancel_grace,
             notices,
         },
+        singletons: Singletons {
+            definitions: program.singletons,
+            crash_budget: config.of_store.crash_rule.crash_budget as usize,
+            extensions: extensions.clone(),
+            shutdown: shutdown.subscribe(),
+        },
         deaths,
         reports,
     };
@@ -309,20 +328,6 @@ pub(crate) async fn start_actors(
         }
     };
     let (reason, stopped) = watch::channel(None);
-    for ((name, create), arbiter) in
-        program.singletons.into_iter().zip(arbiters.tenants.iter().cycle())
-    {
-        let singleton =
-            singleton::Singleton { name, create, store: store.clone(), identity: identity.clone() };
-        let (mut requested, mut stopped) = (shutdown.subscribe(), stopped.clone());
-        let stop = async move {
-            tokio::select! {
-                _ = requested.wait_for(Option::is_some) => {}
-                _ = stopped.wait_for(Option::is_some) => {}
-            }
-        };
-        arbiter.spawn_fn(move || drop(actix_rt::spawn(singleton.run(stop))));
-    }
     #[cfg(not(target_os = "linux"))]
     drop(stopped);
     #[cfg(target_os = "linux")]
@@ -331,8 +336,14 @@ pub(crate) async fn start_actors(
         let workers = PassWorkers::of_node(registry, worker, watchdog, stopped);
         Some(Passes::new(client?, passes.submitter.clone()?, workers))
     });
-    let runners =
-        Runners { set: all, handlers, extensions: extensions.with(wired.enqueuer.clone()) };
+    let runners = Runners {
+        host: HostConfig { here: all.clone(), sharing: Sharing::default(), ..host },
+        host_store: wired.host_store.clone(),
+        codecs,
+        set: all,
+        handlers,
+        extensions: extensions.with(wired.enqueuer.clone()),
+    };
     let started = Started {
         late: Arc::downgrade(&late),
         shutdown,

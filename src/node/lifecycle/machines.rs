@@ -1,11 +1,16 @@
 //! Builds the protocol state machines that a node's actors drive, from the node's configuration.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_actors::jobs::runner::Handlers;
 use meshwork_actors::runtime::identity::Identity;
+use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
-use meshwork_protocol::id::Incarnation;
+use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::id::{HandlerName, Incarnation};
 use meshwork_protocol::jobs::deque::{DequeConfig, Dispatcher};
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::placement::KnownHandlers;
@@ -43,20 +48,35 @@ pub(crate) fn membership(
     }
 }
 
-/// `handlers` are those that jobs may name; `leases` holds the lease that the registration granted;
-/// `sharing` is what tenants and handlers get.
-pub(crate) fn jobs(
+/// Returns the settings of the host of actors, which the dispatcher shares.
+pub(crate) fn host(
     config: &Config,
-    identity: &Identity,
-    handlers: KnownHandlers,
-    leases: LeaseHolder,
-    sharing: &Sharing,
-) -> JobMachines {
+    (here, known): (HandlerSet, KnownHandlers),
+    (handlers, types): (&Handlers, BTreeMap<HandlerName, Arc<str>>),
+    sharing: Sharing,
+) -> HostConfig {
     // Timers run at half of the wait, so a shorter one would keep them spinning.
     let affinity_wait = match config.affinity_wait {
         Duration::ZERO => Duration::ZERO,
         wait => wait.max(Duration::from_millis(2)),
     };
+    let polling = PollConfig {
+        poll_interval: config.poll_interval,
+        protocol_period: config.swim.protocol_period,
+    };
+    let policies = types.keys().map(|name| (name.clone(), handlers[name].retry_policy())).collect();
+    HostConfig { here, known, types, policies, sharing, polling, affinity_wait }
+}
+
+/// `leases` holds the lease that the registration granted.
+pub(crate) fn jobs(
+    config: &Config,
+    identity: &Identity,
+    leases: LeaseHolder,
+    host: &HostConfig,
+) -> JobMachines {
+    let HostConfig { known: handlers, sharing, polling, affinity_wait, .. } = host.clone();
+    let hosted = host.types.keys().filter(|name| host.here.contains(name)).cloned().collect();
     let deque = DequeConfig {
         capacity: config.buffer,
         steal_threshold: config.steal_threshold,
@@ -71,10 +91,6 @@ pub(crate) fn jobs(
         capacity: config.buffer,
         ..StealConfig::default()
     };
-    let polling = PollConfig {
-        poll_interval: config.poll_interval,
-        protocol_period: config.swim.protocol_period,
-    };
     let (node, seed) = (&identity.node, || fastrand::u64(..));
     JobMachines {
         dispatcher: Dispatcher::new(
@@ -82,9 +98,10 @@ pub(crate) fn jobs(
             (deque, polling),
             identity.handlers.clone(),
             handlers,
-            sharing.clone(),
+            sharing,
             seed(),
-        ),
+        )
+        .beside_host(hosted),
         thief: Thief::new(node.clone(), steal, seed()),
         rate_limit: RateLimit::new(config.steal_rate_limit),
         leases,

@@ -4,15 +4,17 @@ use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use meshwork_actors::durable::stage::Codecs;
 use meshwork_actors::jobs::runner::{Handlers, Runner};
+use meshwork_protocol::durable::Codec;
 use meshwork_protocol::fair::Limits;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{HandlerName, QueueName};
+use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::jobs::placement::{KnownHandlers, RunsAt};
 use meshwork_protocol::store::defaults::HandlerDefaults;
 use meshwork_protocol::store::limits::{CHUNK_JOBS_MAX, CHUNK_WAIT_MAX};
 
-use crate::durable::turns::Group;
 use crate::handler::DataType;
 use crate::handler::late::Awaiting;
 use crate::handler::middleware::{Layer, Wrapped};
@@ -28,6 +30,13 @@ pub(crate) struct Registration {
     pub(crate) needs: Vec<DataType>,
 }
 
+/// A handler whose jobs do not each run in a slot.
+pub(crate) enum Group {
+    Chunks(ChunkRule),
+    /// The jobs are messages to the actors with this name and type.
+    Actor(&'static str, DataType, Arc<dyn Codec>),
+}
+
 /// The handlers of a node, and what is asked of them.
 pub(crate) struct Registered {
     pub(crate) handlers: Arc<Handlers>,
@@ -39,7 +48,10 @@ pub(crate) struct Registered {
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     /// Of those that have any.
     pub(crate) limits: BTreeMap<HandlerName, Limits>,
-    pub(crate) groups: BTreeMap<HandlerName, Group>,
+    pub(crate) chunks: BTreeMap<HandlerName, ChunkRule>,
+    /// The name of the actors that each message is for.
+    pub(crate) types: BTreeMap<HandlerName, Arc<str>>,
+    pub(crate) codecs: Arc<Codecs>,
 }
 
 /// All that a builder was given.
@@ -87,14 +99,20 @@ impl Registrations {
         let mut max_attempts = BTreeMap::new();
         let mut defaults = BTreeMap::new();
         let mut limits = BTreeMap::new();
-        let mut groups = BTreeMap::new();
+        let (mut chunks, mut types, mut codecs) = (BTreeMap::new(), BTreeMap::new(), Codecs::new());
         for mut job in std::mem::take(&mut self.here) {
             let name = || job.name.clone();
             let handler = HandlerName::new(&job.name)
                 .map_err(|error| StartError::HandlerName { name: name(), error })?;
             if let Some(group) = self.groups.get(&job.name) {
-                check_group(&job, *group)?;
-                groups.insert(handler.clone(), *group);
+                check_group(&job, group, &self.groups)?;
+                match group {
+                    Group::Chunks(rule) => _ = chunks.insert(handler.clone(), *rule),
+                    Group::Actor(name, _, codec) => {
+                        types.insert(handler.clone(), Arc::from(*name));
+                        codecs.insert(Arc::from(*name), codec.clone());
+                    }
+                }
             }
             let outermost: Layer = Arc::new(attempt::layer);
             for layer in self.layers.iter().rev().chain([&outermost]) {
@@ -147,12 +165,24 @@ impl Registrations {
             known,
             max_attempts,
             limits,
-            groups,
+            chunks,
+            types,
+            codecs: Arc::new(codecs),
         })
     }
 }
 
-fn check_group(job: &Registration, group: Group) -> Result<(), StartError> {
+fn check_group(
+    job: &Registration,
+    group: &Group,
+    all: &BTreeMap<String, Group>,
+) -> Result<(), StartError> {
+    let namesake = |name: &str, of: &DataType| {
+        all.values().find_map(|it| match it {
+            Group::Actor(same, other, _) if *same == name && other != of => Some(other.name),
+            _ => None,
+        })
+    };
     let problem = match group {
         #[cfg(feature = "postgres")]
         _ if job.needs.contains(&crate::handler::TRANSACTIONS) => {
@@ -163,7 +193,12 @@ fn check_group(job: &Registration, group: Group) -> Result<(), StartError> {
         {
             format!("a chunk has 1 to {CHUNK_JOBS_MAX} jobs, and waits at most {CHUNK_WAIT_MAX:?}")
         }
-        Group::Actor(name) if name.contains('/') || HandlerName::new(name).is_err() => {
+        Group::Actor(name, of, _) if let Some(other) = namesake(name, of) => format!(
+            "the actors {} and {other} are both named {name:?}, so they would overwrite each other's \
+             states; give one of them another DurableActor::NAME",
+            of.name
+        ),
+        Group::Actor(name, ..) if name.contains('/') || HandlerName::new(name).is_err() => {
             format!("its actor's name {name:?} must be 1 to 64 bytes of visible text without `/`")
         }
         _ => return Ok(()),

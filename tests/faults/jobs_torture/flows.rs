@@ -2,7 +2,7 @@
 //! is cancelled.
 //!
 //! Its children are jobs of a batch handler and a message to a durable actor, and its compensation is
-//! another message. The actor's state therefore shows each effect as often as it happened.
+//! another message. It also calls an actor. Their states therefore show each effect as often as it happened.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -84,6 +84,10 @@ async fn flow(Flow { fails, run }: Flow, cx: JobContext) -> Result<(), JobError>
     if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined || cx.run() != run {
         cx.start_detached("wrong", entry("diverged")).await?;
     }
+    // The first try has a new id, and so goes straight to the actor.
+    let id = cx.step("id", async { Ok(JobId::new()) }).await?;
+    let call = Book::message("calls", &Entry(cx.id(), String::new())).id(id);
+    cx.step("call", async { Ok(cx.mesh()?.call(call).await?) }).await?;
     // The first signal races with this timeout. A lost one makes the job sleep beyond the test.
     let mut numbers = Vec::from_iter(cx.receive::<Number>("early", PAUSE).await?);
     for nth in numbers.len()..2 {
@@ -126,9 +130,15 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
 
 /// Returns the first finished flow whose entries are not those of its outcome.
 pub(crate) async fn find_wrong(front: &Mesh, rows: &[JobRow]) -> Option<String> {
-    let book: Book =
-        front.actor_state(&Tenant::default_tenant(), "all").await.unwrap().unwrap_or_default();
+    let read = async |key| {
+        front.actor_state::<Book>(&Tenant::default_tenant(), key).await.unwrap().unwrap_or_default()
+    };
+    let (book, calls) = (read("all").await, read("calls").await);
     for row in rows {
+        let calls = calls.0.iter().filter(|it| it.0 == row.id).count();
+        if calls > 1 || (calls == 0 && row.state == JobState::Succeeded) {
+            return Some(format!("{calls} calls of {row:?}"));
+        }
         let entries: Vec<&str> =
             book.0.iter().filter(|it| it.0 == row.id).map(|it| &*it.1).collect();
         let has_begun = !front.steps(row.id).await.unwrap().is_empty();

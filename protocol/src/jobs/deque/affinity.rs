@@ -37,7 +37,7 @@ struct Seen {
 
 /// The reserved jobs that this node knows of.
 #[derive(Debug, Default)]
-pub(super) struct Affinity {
+pub(crate) struct Affinity {
     wait: Duration,
     owners: BTreeMap<NodeId, Seen>,
     /// Whether an owner's jobs have waited for `wait`.
@@ -51,25 +51,25 @@ pub(super) struct Affinity {
 }
 
 impl Affinity {
-    pub(super) fn new(wait: Duration) -> Self {
+    pub(crate) fn new(wait: Duration) -> Self {
         Self { wait, ..Self::default() }
     }
 
     /// Returns `true` if reserved jobs may be taken now.
-    pub(super) fn is_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.claim_at.is_some_and(|at| at <= now)
     }
 
     /// Returns the conditions for a claim of a node that needs `need` jobs. There are none if affinity
     /// is turned off, or no peer shares a handler with this node.
-    pub(super) fn reserve(&self, router: &Router, need: usize) -> Option<Reserve> {
+    pub(crate) fn reserve(&self, router: &Router, need: usize) -> Option<Reserve> {
         let age = if self.is_overdue { self.wait } else { self.wait.saturating_add(RESERVED_MAX) };
         (!self.wait.is_zero() && router.peers().share_a_handler()).then_some(Reserve { age, need })
     }
 
     /// Acts on the report of a claim that brought `got` jobs for a need of `need`. `may_overflow` is
     /// whether the node has room for more. Returns the owners to nudge, and the request to send.
-    pub(super) fn claimed(
+    pub(crate) fn claimed(
         &mut self,
         now: Instant,
         router: &Arc<Router>,
@@ -119,18 +119,18 @@ impl Affinity {
     }
 
     /// Records that the store has answered a route.
-    pub(super) fn routed(&mut self, now: Instant, has_moved_jobs: bool) {
+    pub(crate) fn routed(&mut self, now: Instant, has_moved_jobs: bool) {
         self.is_routing = false;
         if !has_moved_jobs && self.is_overdue {
             self.overflow_at = now + self.wait.saturating_mul(OVERFLOW_PAUSE);
         }
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.is_armed &= !self.is_due(now);
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.claim_at.filter(|_| self.is_armed)
     }
 }

@@ -9,18 +9,20 @@
 //! | `claims.rs` | the size and the conditions of a claim; `polling.rs` has the timing |
 //! | `starts.rs` | when a job goes to the executor |
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
+//! | `hosted.rs` | what the host of durable actors is told |
 //! | `steals.rs` | what thieves are offered |
 //!
 //! `docs/internals/scheduler.md` explains the design.
 
 mod claims;
 mod effect;
+mod hosted;
 mod inserts;
 mod releases;
 mod starts;
 mod steals;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +40,7 @@ use super::spilled::Spilled;
 use super::unserved::UnservedWatch;
 use crate::fair::{Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
-use crate::id::{Generation, JobId, NodeId, Owner, Tenant};
+use crate::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use crate::job::{Claim, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::executor::{self, Completions};
@@ -150,6 +152,8 @@ pub struct Dispatcher {
     unserved: UnservedWatch,
     /// Whether a job was accepted that no member was known to run.
     unplaced: bool,
+    /// The handlers whose jobs the host of durable actors runs, if the node has a host.
+    hosted: Option<BTreeSet<HandlerName>>,
 
     // The jobs that the node holds.
     deque: Deque,
@@ -223,6 +227,7 @@ impl Dispatcher {
             nudges: Nudges::default(),
             unserved: UnservedWatch::default(),
             unplaced: false,
+            hosted: None,
             overload: Overload::new(sharing.tenants.clone()),
             deque: Deque::new(config.front_every, config.front_age_max, sharing),
             capacity: Capacity::new(config.capacity),
@@ -374,6 +379,7 @@ impl Dispatcher {
     fn nudge(&mut self, now: Instant, node: NodeId, nudge: Nudge) {
         if node == self.owner.node {
             self.poller.nudged(now, nudge, &self.roles);
+            self.nudge_host(nudge);
         } else if self.nudges.cause(now, &node, nudge) {
             self.effects.push_back(Effect::Send(node, nudge.to_peer()));
         }
@@ -456,6 +462,11 @@ impl Machine for Dispatcher {
     type Effect = Effect;
 
     fn handle(&mut self, now: Instant, input: Input) {
+        if self.share_news(&input) {
+            return;
+        }
+        let changes_mesh =
+            matches!(input, Input::Ring(_) | Input::Members(_) | Input::Handlers(..));
         match input {
             Input::Ring(ring) => {
                 self.router = Arc::new(Router::new(ring.clone(), self.router.peers().clone()));
@@ -532,6 +543,9 @@ impl Machine for Dispatcher {
             Input::Retaken { offer, held: None } => {
                 self.transit.retake_failed(offer, now + RETAKE_RETRY);
             }
+        }
+        if changes_mesh {
+            self.share_mesh();
         }
         self.advance(now);
     }

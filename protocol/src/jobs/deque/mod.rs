@@ -7,7 +7,7 @@
 //! A claim is always in exactly one place: in the deque, in transit to a thief, with an executor,
 //! or dropped because another node owns it.
 
-mod affinity;
+pub(crate) mod affinity;
 mod budget;
 mod capacity;
 mod dispatcher;
@@ -23,7 +23,7 @@ mod lifelines;
 mod nudges;
 mod offers;
 mod order;
-mod places;
+pub(crate) mod places;
 mod spilled;
 mod tenants;
 mod unserved;

@@ -51,7 +51,7 @@ impl Yield {
 
 /// What a node knows of the places that it holds, frees and leaves to others.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(crate) struct Places {
     /// When a claim last brought each kind of [`WAITS`], unless later claims have long brought none.
     seen_at: [Option<Instant>; 2],
     /// Whether a job has given up its place, and no handler has returned since.
@@ -138,7 +138,7 @@ impl Places {
     }
 
     /// Returns the lanes to which a claim leaves no places.
-    pub(super) fn overtaken(&mut self, now: Instant) -> BTreeSet<HandlerQueue> {
+    pub(crate) fn overtaken(&mut self, now: Instant) -> BTreeSet<HandlerQueue> {
         // A claim that reports no rival proves nothing, because it may not have reached the limit.
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };
         self.rivals.retain(|_, lane| now < lane.until + kept(lane));
@@ -148,13 +148,13 @@ impl Places {
 
     /// Returns `true` if a claim has just left a place. The next one has to take the oldest jobs, or two
     /// nodes that prefer their own younger jobs would leave the place to each other.
-    pub(super) fn is_yielding(&self, now: Instant) -> bool {
+    pub(crate) fn is_yielding(&self, now: Instant) -> bool {
         let checks_end = |lane: &Yield| lane.until + RIVAL_CHECK * RIVAL_CHECKS;
         self.rivals.values().any(|lane| !lane.is_overtaken() && now < checks_end(lane))
     }
 
     /// Notes that a claim has left a place to the job `seq` of a lane, and whether any node serves that.
-    pub(super) fn yielded(&mut self, now: Instant, lane: HandlerQueue, seq: u64, is_served: bool) {
+    pub(crate) fn yielded(&mut self, now: Instant, lane: HandlerQueue, seq: u64, is_served: bool) {
         if self.rivals.len() > RIVALS_KEPT {
             let oldest = self.rivals.values().map(|lane| lane.until).min();
             self.rivals.retain(|_, lane| Some(lane.until) != oldest);

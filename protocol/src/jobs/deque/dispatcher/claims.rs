@@ -202,7 +202,10 @@ impl Dispatcher {
         let AtLimit { tenants, handlers, queues, kinds, .. } = &except;
         let excludes_lanes = !handlers.is_empty() && !self.roles.group().is_empty();
         let has_exclusions = tenants.len() + handlers.len() + queues.len() + kinds.len() > 0;
-        let has_rivals = excludes_lanes || self.roles.mesh_peers() > self.roles.group().len();
+        except.handlers.extend(self.hosted.iter().flatten().cloned());
+        let has_rivals = excludes_lanes
+            || self.has_hosted()
+            || self.roles.mesh_peers() > self.roles.group().len();
         except.yields_except = has_rivals.then(|| self.places.overtaken(now));
         except.reserve = self.affinity.reserve(&self.router, self.need(news.priority));
         except.by_age = freed.is_some() || self.places.is_yielding(now);
@@ -292,7 +295,9 @@ impl Dispatcher {
         let router = self.router.clone();
         for (lane, Rival { priority, seq }) in rivals {
             let serves = |node: &NodeId, _| router.peers().runs(node, &lane);
-            let is_served = self.nudge_groups(now, Nudge::now(priority), serves);
+            let is_served = self.nudge_groups(now, Nudge::now(priority), serves)
+                || self.is_hosted(&lane.handler);
+            self.nudge_host(Nudge::now(priority));
             let due_in = RIVAL_CHECK * u32::from(is_served);
             self.poller.reported(now, Nudge { priority: i16::MIN, due_in });
             self.places.yielded(now, lane, seq, is_served);
@@ -316,6 +321,7 @@ impl Dispatcher {
         for (node, priority) in routed {
             if node == self.owner.node {
                 self.poller.changed(Some(priority));
+                self.nudge_host(Nudge::now(priority));
             } else {
                 self.nudge(now, node, Nudge::now(priority));
             }

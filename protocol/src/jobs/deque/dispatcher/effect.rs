@@ -14,6 +14,7 @@ use crate::jobs::executor::{self, Completions, Report};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::Colleague;
+use crate::jobs::tidings::Tidings;
 use crate::load::LoadReport;
 use crate::membership::hash_ring::HashRing;
 use crate::store::affinity::{Claimed, Route, Routed};
@@ -175,6 +176,8 @@ pub enum Effect {
         /// The number of jobs that may arrive, at least 1.
         permits: usize,
     },
+    /// Pass this on to the host of durable actors.
+    Host(Tidings),
     /// Send a datagram to a peer.
     Send(NodeId, Body),
     /// A quarantine of this node has begun or ended.

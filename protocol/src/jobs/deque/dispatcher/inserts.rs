@@ -62,7 +62,9 @@ impl Dispatcher {
     }
 
     fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> Plan {
-        let (mut affinity, obstacle) = (self.placement.place(&spec), self.obstacle(&spec, false));
+        let (mut affinity, is_hosted) =
+            (self.placement.place(&spec), self.is_hosted(&spec.handler));
+        let obstacle = self.obstacle(&spec, false).filter(|_| !is_hosted);
         if affinity == self.owner.node && obstacle.is_some_and(Obstacle::is_for_peers) {
             affinity = self.router.peers().successor(&spec).cloned().unwrap_or(affinity);
         }
@@ -77,7 +79,7 @@ impl Dispatcher {
             self.unplaced = true;
         }
         let is_due = due_in.is_zero() && spec.terms.prerequisites().is_empty();
-        let is_due_here = is_due && is_placed_here && runs_here && !self.closed;
+        let is_due_here = is_due && is_placed_here && runs_here && !is_hosted && !self.closed;
         let claim = is_due_here
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
@@ -133,13 +135,14 @@ impl Dispatcher {
                     let entry = entry(now, plan.spec, token, permit, Some(plan.generation));
                     self.bypass(now, entry, is_urgent);
                 }
+                None if outcome == Inserted::Unclaimed && self.share_message(&plan) => {}
                 None if outcome == Inserted::Unclaimed
                     && (!is_placed_here || self.runs_here(&plan.spec)) =>
                 {
                     // A dependant needs a nudge in any case, because its prerequisites may have finished.
                     let is_due =
                         plan.due_in.is_zero() && plan.spec.terms.prerequisites().is_empty();
-                    if is_due && is_placed_here {
+                    if is_due && is_placed_here && !self.is_hosted(&plan.spec.handler) {
                         self.spilled.stored_at = now;
                         if !self.leave_in_store(&plan.spec) {
                             continue;
@@ -157,7 +160,7 @@ impl Dispatcher {
                 self.nudge(now, node, nudge);
             } else {
                 // It has left since the job was placed. Whoever claims next finds the job a new owner.
-                self.poller.nudged(now, nudge, &self.roles);
+                self.nudge(now, self.owner.node.clone(), nudge);
                 self.nudge_groups(now, nudge, |_, is_own| !is_own);
             }
         }

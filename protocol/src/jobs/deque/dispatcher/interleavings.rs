@@ -524,6 +524,7 @@ impl Model {
                 Effect::Look(_) | Effect::Route(_) | Effect::Send(..) => {}
                 Effect::Quarantine(_) | Effect::ReadUnserved { .. } => {}
                 Effect::ReadHandlers(_) | Effect::Service(_) => panic!("all run the same"),
+                Effect::Host(_) => panic!("the node has no host"),
             }
         }
     }

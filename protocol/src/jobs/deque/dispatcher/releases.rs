@@ -31,8 +31,10 @@ impl Dispatcher {
         if self.closed {
             return Some(Obstacle::Draining);
         }
-        // A victim may know this node's queues from before a restart.
-        if !self.placement.runners().here().serves(job.terms.queue.as_ref()) {
+        // A victim may know this node's queues from before a restart, and an audit may bring a message.
+        if !self.placement.runners().here().serves(job.terms.queue.as_ref())
+            || self.is_hosted(&job.handler)
+        {
             return Some(Obstacle::OtherQueue);
         }
         let obstacle = self.exclusions.obstacle(job, is_suspect, self.router.peers());
@@ -178,7 +180,7 @@ impl Dispatcher {
                 }
             };
             if claims_again {
-                self.poller.nudged(now, Nudge::now(spec.priority), &self.roles);
+                self.nudge(now, self.owner.node.clone(), Nudge::now(spec.priority));
             }
         }
     }

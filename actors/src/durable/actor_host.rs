@@ -1,0 +1,360 @@
+//! `ActorHost` decides the turns of the node's durable actors, by driving a [`Host`].
+//!
+//! It owns their mailboxes, their committed records and the callers that wait on this node. If it dies,
+//! the node stops.
+//!
+//! It receives:
+//!
+//! - [`CallActor`] from the application and from handlers;
+//! - [`Parcels`] and [`LinkLost`] from the courier;
+//! - [`News`] from the deque owner;
+//! - [`TurnsRan`] from the shards;
+//! - [`CancelAll`], [`CancelClaims`] and [`AuditClaims`] from the lease keeper;
+//! - [`AwaitIdle`] and [`CancelAll`] during a drain.
+//!
+//! It sends:
+//!
+//! - reads, claims and commits to the store (see `requests.rs`);
+//! - [`RunTurns`] and [`InspectRecord`] to the shards;
+//! - [`Dispatch`] to the courier;
+//! - [`NudgeNodes`] to the deque owner;
+//! - [`MessageEvents`] to the result collector;
+//! - [`RequestFailed`] to the lease keeper.
+
+mod reports;
+mod requests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use actix::prelude::*;
+use futures_util::future::AbortHandle;
+use meshwork_protocol::durable::host::{Effect, Input, Response};
+use meshwork_protocol::durable::{Frame, Host, Reply, Task};
+use meshwork_protocol::id::{HandlerName, NodeId};
+use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::machine::Machine;
+use meshwork_protocol::wire::parcel::Service;
+use tokio::sync::{oneshot, watch};
+
+use self::reports::Reports;
+pub use self::requests::StoreRecipients;
+use super::messages::{CallActor, InspectRecord, NewTurn, News, RunTurns, TurnsRan};
+use crate::jobs::attempt::{Alive, Polling};
+use crate::jobs::messages::{
+    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, NudgeNodes, RequestFailed,
+};
+use crate::jobs::records;
+use crate::runtime::clock::unix_ms;
+use crate::runtime::driver::{Carrier, Driver};
+use crate::runtime::fair::FairContext;
+use crate::runtime::identity::Identity;
+use crate::runtime::metrics::Metrics;
+use crate::transport::messages::{Dispatch, LinkLost, Parcels};
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Responded(Response);
+
+/// Follows the messages that were in the mailbox, so that their effects are batched.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Flush;
+
+/// One `ActorShard`.
+pub struct Shard {
+    /// Takes turns.
+    pub run: Recipient<RunTurns>,
+    /// Takes the questions of peers.
+    pub inspect: Recipient<InspectRecord>,
+    /// Shows whether a handler blocks its thread.
+    pub polling: Arc<Polling>,
+}
+
+/// What the host sends to.
+pub struct Recipients {
+    /// The store.
+    pub store: StoreRecipients,
+    /// The shards, at least one.
+    pub shards: Vec<Shard>,
+    /// `Courier`.
+    pub courier: Recipient<Dispatch>,
+    /// `DequeOwner`.
+    pub nudges: Recipient<NudgeNodes>,
+    /// `ResultCollector`.
+    pub events: Recipient<MessageEvents>,
+    /// `LeaseKeeper`.
+    pub failed: Recipient<RequestFailed>,
+}
+
+/// What the host is built with.
+pub struct Setup {
+    /// The node and its lease.
+    pub identity: Arc<Identity>,
+    /// The node's counters.
+    pub metrics: Arc<Metrics>,
+    /// The attempts of messages that do not say how many, by handler.
+    pub max_attempts: BTreeMap<HandlerName, u32>,
+}
+
+/// The actor.
+pub struct ActorHost {
+    driver: Driver<Host>,
+    setup: Setup,
+    callers: HashMap<u64, oneshot::Sender<Reply>>,
+    last_caller: u64,
+    /// Drops and cancels each running task.
+    tasks: HashMap<u64, (AbortHandle, watch::Sender<bool>)>,
+    alive: Alive,
+    idle_waiters: Vec<oneshot::Sender<()>>,
+    hasher: RandomState,
+    is_flush_sent: bool,
+    // The messages of the current dispatch.
+    turns: BTreeMap<usize, Vec<NewTurn>>,
+    payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
+    nudges: Vec<(NodeId, Nudge)>,
+    reports: Reports,
+    recipients: Recipients,
+}
+
+impl ActorHost {
+    /// Creates the actor that drives `host`.
+    pub fn new(host: Host, setup: Setup, recipients: Recipients) -> Self {
+        Self {
+            driver: Driver::new(host),
+            setup,
+            callers: HashMap::new(),
+            last_caller: 0,
+            tasks: HashMap::new(),
+            alive: Alive::default(),
+            idle_waiters: Vec::new(),
+            hasher: RandomState::new(),
+            is_flush_sent: false,
+            turns: BTreeMap::new(),
+            payloads: BTreeMap::new(),
+            nudges: Vec::new(),
+            reports: Reports::default(),
+            recipients,
+        }
+    }
+
+    /// Gives the machine inputs, and carries their effects after the messages that are already waiting.
+    fn gather(&mut self, inputs: impl IntoIterator<Item = Input>, ctx: &FairContext<Self>) {
+        self.refresh();
+        let now = self.driver.now();
+        inputs.into_iter().for_each(|input| self.driver.machine_mut().handle(now, input));
+        if !std::mem::replace(&mut self.is_flush_sent, true) {
+            ctx.address().do_send(Flush);
+        }
+    }
+
+    /// Returns the shard for a hash, or the next one whose thread no handler blocks.
+    fn shard(&self, hash: u64) -> usize {
+        let (shards, now) = (&self.recipients.shards, self.driver.now());
+        let own = (hash % shards.len() as u64) as usize;
+        let mut all = (own..shards.len()).chain(0..own);
+        all.find(|at| shards[*at].polling.blocked_by(now).is_none()).unwrap_or(own)
+    }
+
+    fn run(&mut self, task: Task) {
+        let ((abort, registration), (cancel, cancelled)) =
+            (AbortHandle::new_pair(), watch::channel(false));
+        self.tasks.insert(task.number, (abort, cancel));
+        let (shard, alive) = (self.shard(self.hasher.hash_one(&task.key)), self.alive.token());
+        self.turns.entry(shard).or_default().push(NewTurn { task, cancelled, registration, alive });
+    }
+}
+
+impl Carrier for ActorHost {
+    type Machine = Host;
+
+    fn driver(&mut self) -> &mut Driver<Host> {
+        &mut self.driver
+    }
+
+    fn refresh(&mut self) {
+        let (now, host) = (self.driver.now(), self.driver.machine_mut());
+        host.handle(now, Input::Time(unix_ms()));
+        host.handle(now, Input::Generation(self.setup.identity.generation()));
+    }
+
+    fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
+        match effect {
+            Effect::Store(request) => {
+                let (response, me) = (self.recipients.store.ask(request), ctx.address());
+                actix_rt::spawn(async move { me.do_send(Responded(response.await)) });
+            }
+            Effect::Run(task) => self.run(task),
+            Effect::Cancel(task) => {
+                _ = self.tasks.get(&task).map(|(_, cancel)| cancel.send_replace(true));
+            }
+            Effect::Abort(task) => {
+                self.tasks.remove(&task).into_iter().for_each(|(task, _)| task.abort());
+            }
+            Effect::Inspect { peer: to, question, actor, record } => {
+                let can_read = self.recipients.shards[self.shard(question)]
+                    .inspect
+                    .send(InspectRecord { actor, record });
+                let courier = self.recipients.courier.clone();
+                actix_rt::spawn(async move {
+                    let payloads =
+                        vec![Frame::Inspected(question, can_read.await.unwrap_or(false)).encode()];
+                    courier.do_send(Dispatch { to, service: Service::Actors, payloads });
+                });
+            }
+            Effect::Send(node, frame) => {
+                self.payloads.entry(node).or_default().push(frame.encode());
+            }
+            Effect::Nudge(node, nudge) => self.nudges.push((node, nudge)),
+            // The callers may have given up.
+            Effect::Reply(caller, reply) => {
+                _ = self.callers.remove(&caller).map(|it| it.send(reply));
+            }
+            Effect::Idle => self.idle_waiters.drain(..).for_each(|waiter| _ = waiter.send(())),
+            Effect::Event(event) => {
+                self.reports.add(&self.setup.metrics, &self.setup.identity.node, event);
+            }
+        }
+    }
+
+    fn publish(&mut self, _: &mut FairContext<Self>) {
+        let Recipients { shards, courier, nudges, events, .. } = &self.recipients;
+        while let Some((to, payloads)) = self.payloads.pop_first() {
+            courier.do_send(Dispatch { to, service: Service::Actors, payloads });
+        }
+        while let Some((shard, turns)) = self.turns.pop_first() {
+            shards[shard].run.do_send(RunTurns(turns));
+        }
+        if !self.nudges.is_empty() {
+            self.nudges.dedup();
+            nudges.do_send(NudgeNodes(std::mem::take(&mut self.nudges)));
+        }
+        self.reports.take().into_iter().for_each(|it| events.do_send(it));
+    }
+}
+
+impl Actor for ActorHost {
+    type Context = FairContext<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.inputs([], ctx);
+    }
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        self.tasks.values().for_each(|(task, _)| task.abort());
+    }
+}
+
+impl Handler<Flush> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
+        self.is_flush_sent = false;
+        self.dispatch(ctx);
+    }
+}
+
+impl Handler<CallActor> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, CallActor(mut request, caller): CallActor, ctx: &mut Self::Context) {
+        let Setup { identity, max_attempts, .. } = &self.setup;
+        drop(records::enqueuing(&identity.node, std::slice::from_mut(&mut request)));
+        let job = request.into_job(&identity.node, unix_ms(), max_attempts);
+        self.last_caller += 1;
+        self.callers.insert(self.last_caller, caller);
+        self.gather([Input::Call { caller: self.last_caller, job }], ctx);
+    }
+}
+
+impl Handler<Parcels> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
+        let frames = payloads.iter().filter_map(|payload| Frame::decode(payload));
+        self.gather(frames.map(|frame| Input::Frame(from.clone(), frame)), ctx);
+    }
+}
+
+impl Handler<LinkLost> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, LinkLost(node): LinkLost, ctx: &mut Self::Context) {
+        self.input(Input::LinkLost(node), ctx);
+    }
+}
+
+impl Handler<News> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, News(news): News, ctx: &mut Self::Context) {
+        self.gather(news.into_iter().map(Input::Tidings), ctx);
+    }
+}
+
+impl Handler<TurnsRan> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, TurnsRan(turns): TurnsRan, ctx: &mut Self::Context) {
+        turns.iter().for_each(|(task, _)| drop(self.tasks.remove(task)));
+        self.gather(turns.into_iter().map(|(task, ran)| Input::Ran(task, ran)), ctx);
+    }
+}
+
+impl Handler<Responded> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, Responded(response): Responded, ctx: &mut Self::Context) {
+        if response.error().is_some_and(|error| self.reports.store_failed(error)) {
+            self.recipients.failed.do_send(RequestFailed);
+        }
+        self.gather([Input::Response(response)], ctx);
+    }
+}
+
+impl Handler<CancelClaims> for ActorHost {
+    type Result = ();
+
+    fn handle(&mut self, CancelClaims(claims): CancelClaims, ctx: &mut Self::Context) {
+        self.input(Input::Cancelled(claims), ctx);
+    }
+}
+
+impl Handler<AuditClaims> for ActorHost {
+    type Result = MessageResult<AuditClaims>;
+
+    fn handle(
+        &mut self,
+        AuditClaims(mut audit): AuditClaims,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        self.driver.machine().audit(&mut audit);
+        MessageResult(audit)
+    }
+}
+
+impl Handler<CancelAll> for ActorHost {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: CancelAll, ctx: &mut Self::Context) -> Self::Result {
+        self.input(Input::CancelAll, ctx);
+        self.alive.abort_all();
+        Box::pin(self.alive.aborted())
+    }
+}
+
+impl Handler<AwaitIdle> for ActorHost {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: AwaitIdle, ctx: &mut Self::Context) -> Self::Result {
+        let ((waiter, idle), aborted) = (oneshot::channel(), self.alive.aborted());
+        self.idle_waiters.push(waiter);
+        self.input(Input::Close, ctx);
+        Box::pin(async move {
+            // A dropped sender means that the host is gone, and so are its turns.
+            let _ = idle.await;
+            aborted.await;
+        })
+    }
+}

@@ -1,0 +1,44 @@
+//! Sends the host's requests to the store.
+
+use actix::Recipient;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use meshwork_protocol::durable::host::{Request, Response};
+use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
+use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release, Route, Start};
+
+use crate::store::messages::{AskStore, Call};
+
+/// The store, by the requests that the host sends to it.
+#[derive(Clone)]
+#[allow(missing_docs, reason = "each has the name of its request")]
+pub struct StoreRecipients {
+    pub open: Recipient<Call<OpenTurns>>,
+    pub close: Recipient<Call<CloseTurns>>,
+    pub start: Recipient<Call<Start>>,
+    pub finish: Recipient<Call<Finish>>,
+    pub release: Recipient<Call<Release>>,
+    pub insert: Recipient<Call<Insert>>,
+    pub claim: Recipient<Call<ClaimAndReport>>,
+    pub look: Recipient<Call<NextDue>>,
+    pub route: Recipient<Call<Route>>,
+}
+
+impl StoreRecipients {
+    /// Sends a request before it returns, and awaits the response.
+    pub fn ask(&self, request: Request) -> BoxFuture<'static, Response> {
+        match request {
+            Request::Open(it) => self.open.call(it).map(Response::Open).boxed(),
+            Request::Close(it) => self.close.call(it).map(Response::Close).boxed(),
+            Request::Start(it) => self.start.call(it).map(Response::Start).boxed(),
+            Request::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
+            Request::Release(it) => self.release.call(it).map(Response::Release).boxed(),
+            Request::Insert(number, it) => {
+                self.insert.call(it).map(move |it| Response::Insert(number, it)).boxed()
+            }
+            Request::Claim(it) => self.claim.call(ClaimAndReport(it)).map(Response::Claim).boxed(),
+            Request::Look(it) => self.look.call(it).map(Response::Look).boxed(),
+            Request::Route(it) => self.route.call(it).map(Response::Route).boxed(),
+        }
+    }
+}

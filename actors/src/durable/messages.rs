@@ -1,0 +1,48 @@
+//! The messages of `ActorHost` and `ActorShard`.
+
+use std::sync::Arc;
+
+use actix::prelude::*;
+use futures_util::future::AbortRegistration;
+use meshwork_protocol::durable::{Ran, Reply, Task};
+use meshwork_protocol::jobs::tidings::Tidings;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::request::enqueue::UntypedEnqueue;
+
+/// Asks `ActorHost` for the result of a message. The call goes on if the receiver is dropped.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct CallActor(pub UntypedEnqueue, pub oneshot::Sender<Reply>);
+
+/// What `DequeOwner` has learnt in one dispatch, for `ActorHost`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct News(pub Vec<Tidings>);
+
+/// The turns that an `ActorShard` is to run.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct RunTurns(pub Vec<NewTurn>);
+
+/// A turn, and the means by which `ActorHost` stops it.
+pub struct NewTurn {
+    pub(super) task: Task,
+    pub(super) cancelled: watch::Receiver<bool>,
+    pub(super) registration: AbortRegistration,
+    /// Dropped after the turn's handler.
+    pub(super) alive: mpsc::Sender<()>,
+}
+
+/// The turns that an `ActorShard` has finished, each with the number of its task.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct TurnsRan(pub Vec<(u64, Ran)>);
+
+/// Asks an `ActorShard` whether a type can read a record without ignoring any field.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub struct InspectRecord {
+    pub(super) actor: Arc<str>,
+    pub(super) record: Arc<str>,
+}

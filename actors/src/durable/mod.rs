@@ -1,0 +1,6 @@
+//! The actors that run durable actors.
+
+pub mod actor_host;
+pub mod actor_shard;
+pub mod messages;
+pub mod stage;

@@ -1,0 +1,114 @@
+//! Runs the handlers of a [`Turn`], each as an attempt with its hooks, middleware, timeout and span.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use meshwork_protocol::durable::{Action, Codec, Decoded, Desk, Failure, Ran, Task, Turn, type_of};
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
+use meshwork_protocol::jobs::executor::Seat;
+use meshwork_protocol::store::actors::Answer;
+use meshwork_protocol::store::limits::FOLLOWER_TIME_MAX;
+use tokio::sync::watch;
+use tracing::Instrument;
+
+use crate::jobs::attempt::{attempted, span_of};
+use crate::jobs::attempt_log::{self, AttemptLog};
+use crate::jobs::hooks::{AttemptResult, Hooks, hooked};
+use crate::jobs::runner::{Attempt, Extensions, Handlers};
+use crate::runtime::clock::Clock;
+use crate::runtime::traces;
+
+tokio::task_local! {
+    /// The actor whose message the current task handles. This takes it past the middleware.
+    pub static DESK: RefCell<Desk>;
+}
+
+/// The types of a node's durable actors, by name.
+pub type Codecs = BTreeMap<Arc<str>, Arc<dyn Codec>>;
+
+/// What it takes to run turns.
+#[derive(Clone)]
+pub struct Stage {
+    /// The node, as handlers see it.
+    pub node: NodeId,
+    /// The types of the actors.
+    pub codecs: Arc<Codecs>,
+    /// The handlers of their messages, among others.
+    pub handlers: Arc<Handlers>,
+    /// The hooks of each attempt.
+    pub hooks: Hooks,
+    /// The values that handlers share.
+    pub extensions: Extensions,
+    /// The time that a handler has to return once its message is cancelled.
+    pub cancel_grace: Duration,
+}
+
+impl Stage {
+    /// Runs a turn, and returns its end and the actor to cache. `cancelled` is for the first message.
+    pub async fn run(
+        &self,
+        task: Task,
+        cached: Option<Decoded>,
+        cancelled: watch::Receiver<bool>,
+    ) -> (Ran, Option<Decoded>) {
+        let codec = self.codecs[type_of(&task.key.key)].clone();
+        let mut action = Turn::begin((Clock.now(), self.extensions.now_ms()), task, codec, cached);
+        loop {
+            let (turn, desk) = match action {
+                Action::Handle(turn, desk) => (turn, desk),
+                Action::End(ran, actor) => return (ran, actor),
+            };
+            let (job, is_first) = turn.message();
+            let (end, desk) = DESK
+                .scope(desk.into(), async {
+                    let end = if is_first {
+                        self.attempt(job, cancelled.clone()).await
+                    } else {
+                        let attempt =
+                            timeout(FOLLOWER_TIME_MAX, self.attempt(job, watch::channel(false).1));
+                        attempt.await.unwrap_or_else(|_| Err(AttemptEnd::Cancelled.into()))
+                    };
+                    (end, DESK.with(RefCell::take))
+                })
+                .await;
+            tokio::task::consume_budget().await;
+            action = turn.handled(Clock.now(), end, desk);
+        }
+    }
+
+    async fn attempt(
+        &self,
+        job: &Arc<ClaimedJob>,
+        cancelled: watch::Receiver<bool>,
+    ) -> Result<Answer, Failure> {
+        let attempt = Attempt {
+            job: job.clone(),
+            node: self.node.clone(),
+            stolen: false,
+            in_deque: Duration::ZERO,
+            waited: job.due_for,
+            extensions: self.extensions.clone(),
+            cancelled,
+            steps: Arc::default(),
+            seat: Some(Seat { chunk: job.claim(), nth: 0, len: 1 }),
+        };
+        let (span, log, since) = (span_of(&attempt), AttemptLog::if_enabled(), Clock.now());
+        let run = Box::pin(attempted(self.handlers.clone(), attempt.clone(), self.cancel_grace));
+        let run = hooked(&self.hooks, attempt, attempt_log::CURRENT.scope(log.clone(), run));
+        let end = run.instrument(span.clone()).await;
+        let (result, ran) = (AttemptResult::of(Some(&end)), Clock.now().saturating_since(since));
+        span.record("outcome", result.name());
+        let log = result.error().and_then(|error| {
+            traces::fail(&span, error);
+            log?.to_json()
+        });
+        match end {
+            AttemptEnd::Succeeded(result) => Ok(Answer { result, ran }),
+            end => Err(Failure { end, ran, log }),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Converts between an actor's record and the value that its handlers change.
+
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::value::RawValue;
+
+use super::fields::{self, Field, Shelf};
+use super::limits::SHELF_LIFE;
+use super::record::{Record, Timers};
+use crate::store::limits::STATE_BYTES_MAX;
+
+/// The type of an actor's state. Each method returns the reason if it fails, and never panics.
+#[allow(clippy::missing_errors_doc, reason = "described above")]
+pub trait Codec: Send + Sync {
+    /// Returns the format number that this type writes.
+    fn format(&self) -> u32;
+    /// Returns the state of a new actor.
+    fn initial(&self) -> Result<Box<dyn Any>, String>;
+    /// Decodes a state of this type's format, or upgrades one of a lower format.
+    fn decode(&self, format: u32, json: &str) -> Result<Box<dyn Any>, String>;
+    /// Encodes a state. It fails if JSON would turn a `Some` into `None`.
+    fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String>;
+}
+
+/// A record in the form that a turn works on.
+#[derive(Debug)]
+pub struct Decoded {
+    /// The record, unless the actor has none.
+    pub(super) record: Option<Arc<str>>,
+    /// The state. It is absent while a handler has it.
+    pub(super) state: Option<Box<dyn Any>>,
+    /// The encoding of that very value, which reveals whether a handler has changed it.
+    json: Box<RawValue>,
+    pub(super) timers: Timers,
+    unknown: Option<Unknown>,
+}
+
+/// The fields that the type ignores.
+#[derive(Debug)]
+struct Unknown {
+    fields: Vec<Field>,
+    /// The state that their paths refer to.
+    within: Box<RawValue>,
+    /// Since when all of them have been on the shelf.
+    since_ms: Option<u64>,
+}
+
+impl Decoded {
+    /// Decodes a record, or creates the state of an actor without one.
+    ///
+    /// # Errors
+    /// Returns the reason why this type cannot read the record.
+    pub fn load(codec: &dyn Codec, record: Option<Arc<str>>) -> Result<Self, String> {
+        let Some(text) = &record else { return Self::new(codec, None, codec.initial()?) };
+        let Record { format, state: stored, timers, shelf } =
+            serde_json::from_str(text).map_err(|error| error.to_string())?;
+        if format > codec.format() {
+            return Err(format!("its format {format} is newer than {}", codec.format()));
+        }
+        // A shelved field may have come back with another type, or as the alias of a field that is set.
+        let restored = shelf.as_ref().map(|shelf| fields::restore(&stored, &shelf.fields));
+        let restored =
+            restored.and_then(|json| Some((codec.decode(format, json.get()).ok()?, json)));
+        let (state, within) = match restored {
+            Some(restored) => restored,
+            None => (codec.decode(format, stored.get())?, stored),
+        };
+        let mut decoded = Self { timers, ..Self::new(codec, record, state)? };
+        // An upgrade decides itself what it keeps.
+        if format == codec.format() {
+            let recode = |json: &str| codec.encode(&*codec.decode(format, json).ok()?).ok();
+            let fields = fields::unknown(&within, &decoded.json, &recode);
+            let shelf = shelf.filter(|shelf| names(&fields).is_subset(&names(&shelf.fields)));
+            let since_ms = shelf.map(|shelf| shelf.since_ms);
+            decoded.unknown = (!fields.is_empty()).then_some(Unknown { fields, within, since_ms });
+        }
+        Ok(decoded)
+    }
+
+    fn new(
+        codec: &dyn Codec,
+        record: Option<Arc<str>>,
+        state: Box<dyn Any>,
+    ) -> Result<Self, String> {
+        let (json, timers) = (codec.encode(&*state)?, Timers::default());
+        Ok(Self { record, state: Some(state), json, timers, unknown: None })
+    }
+
+    /// Returns the state.
+    pub fn into_state(self) -> Option<Box<dyn Any>> {
+        self.state
+    }
+
+    /// Returns the size of the state as JSON.
+    pub fn bytes(&self) -> usize {
+        self.json.get().len().max(self.record.as_deref().map_or(0, str::len))
+    }
+
+    /// Returns the names of the stored fields that the type ignores, if there are any.
+    pub fn unknown_fields(&self) -> Option<String> {
+        self.unknown.as_ref().map(|it| Vec::from_iter(names(&it.fields)).join(", "))
+    }
+
+    /// Returns the actor after its handlers have returned `state`. It has the same record if they have
+    /// changed nothing. `new_timers` is set if they have changed those.
+    ///
+    /// A changed state is decoded again. That proves that the next turn can read it, on any node.
+    pub(super) fn save(
+        self,
+        codec: &dyn Codec,
+        state: Box<dyn Any>,
+        new_timers: Option<Timers>,
+        unix_ms: u64,
+    ) -> Result<Self, String> {
+        let not_json = |error| format!("cannot be written as JSON and read back: {error}");
+        let json = codec.encode(&*state).map_err(not_json)?;
+        if json.get() == self.json.get() && new_timers.is_none() {
+            return Ok(Self { state: Some(state), ..self });
+        }
+        let bytes = json.get().len();
+        if bytes > STATE_BYTES_MAX {
+            return Err(format!(
+                "has {bytes} bytes as JSON, at most {STATE_BYTES_MAX} are allowed; split the actor"
+            ));
+        }
+        let shelf = self.unknown.map(|Unknown { fields, within, since_ms }| Shelf {
+            since_ms: since_ms.unwrap_or(unix_ms),
+            fields: fields::carry(&within, &fields, &json),
+        });
+        let is_kept =
+            |it: &Shelf| u128::from(unix_ms.saturating_sub(it.since_ms)) < SHELF_LIFE.as_millis();
+        let shelf = shelf.filter(|it| is_kept(it) && !it.fields.is_empty());
+        let (format, timers) = (codec.format(), new_timers.unwrap_or(self.timers));
+        let record = Record { format, state: json, timers, shelf };
+        let state = codec.decode(format, record.state.get()).map_err(not_json)?;
+        let saved = Self::new(codec, Some(record.to_json()), state).map_err(not_json)?;
+        let Record { state: within, timers, shelf, .. } = record;
+        let unknown = shelf.map(|Shelf { since_ms, fields }| Unknown {
+            fields,
+            within,
+            since_ms: Some(since_ms),
+        });
+        Ok(Self { timers, unknown, ..saved })
+    }
+}
+
+fn names(fields: &[Field]) -> BTreeSet<&str> {
+    fields.iter().map(|field| &*field.name).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+use std::collections::{BTreeMap, HashMap};
+use std::marker::PhantomData;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+trait Type: Default + Serialize + DeserializeOwned + 'static {}
+impl<T: Default + Serialize + DeserializeOwned + 'static> Type for T {}
+
+struct Json<T>(PhantomData<fn() -> T>);
+
+impl<T: Type> Codec for Json<T> {
+    fn format(&self) -> u32 {
+        0
+    }
+
+    fn initial(&self) -> Result<Box<dyn Any>, String> {
+        Ok(Box::<T>::default())
+    }
+
+    fn decode(&self, _: u32, json: &str) -> Result<Box<dyn Any>, String> {
+        Ok(Box::new(serde_json::from_str::<T>(json).map_err(|error| error.to_string())?))
+    }
+
+    fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {
+        Ok(serde_json::value::to_raw_value(state.downcast_ref::<T>().unwrap()).unwrap())
+    }
+}
+
+type Stored = Option<Arc<str>>;
+
+fn stored(state: &str) -> Stored {
+    Some(format!(r#"{{"format":0,"state":{state}}}"#).into())
+}
+
+/// Returns the record after a node with the type `T` has changed it on this day.
+fn change<T: Type>(record: Stored, day: u64, change: impl FnOnce(&mut T)) -> Stored {
+    let codec = Json::<T>(PhantomData);
+    let mut actor = Decoded::load(&codec, record).unwrap();
+    let mut state = actor.state.take().unwrap();
+    change(state.downcast_mut().unwrap());
+    actor.save(&codec, state, None, day * 86_400_000).unwrap().record
+}
+
+fn read<T: Type>(record: &Stored) -> String {
+    Decoded::load(&Json::<T>(PhantomData), record.clone()).unwrap().json.to_string()
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Old {
+    id: u128,
+    count: u32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct New {
+    id: u128,
+    count: u32,
+    #[serde(default)]
+    points: u128,
+}
+
+#[test]
+fn unchanged_state_is_neither_written_nor_created() {
+    assert_eq!(change(None, 0, |_: &mut Old| ()), None);
+    let record = stored(r#"{"id":1,"count":2,"points":3,"a":4,"b":5}"#);
+    assert_eq!(change(record.clone(), 0, |_: &mut Old| ()), record);
+    assert_eq!(change(record.clone(), 0, |_: &mut HashMap<String, u8>| ()), record);
+}
+
+#[test]
+fn unknown_field_leaves_the_state_and_returns_within_a_week() {
+    let record = change(stored(r#"{"id":1,"count":0,"points":3}"#), 1, |it: &mut Old| it.count = 1);
+    assert!(record.as_ref().unwrap().contains(r#""state":{"id":1,"count":1}"#));
+    let record = change(record, 7, |it: &mut Old| it.count = 2);
+    let restored = change(record.clone(), 99, |it: &mut New| it.count = 3);
+    assert_eq!(restored, stored(r#"{"id":1,"count":3,"points":3}"#));
+    assert_eq!(change(record, 8, |it: &mut Old| it.count = 3), stored(r#"{"id":1,"count":3}"#));
+}
+
+#[test]
+fn field_that_the_type_reads_is_never_resurrected() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Renamed {
+        #[serde(alias = "coupon", default, skip_serializing_if = "Option::is_none")]
+        voucher: Option<u32>,
+        #[serde(alias = "extra", default, skip_serializing_if = "Option::is_none")]
+        rest: Option<serde_json::Value>,
+        #[serde(default, skip_serializing)]
+        old_credit: u32,
+        #[serde(default)]
+        cents: u32,
+    }
+    let redeem = |it: &mut Renamed| {
+        it.cents += it.voucher.take().unwrap_or(0) + std::mem::take(&mut it.old_credit);
+        it.rest = None;
+    };
+    let record = stored(r#"{"coupon":5,"extra":1,"old_credit":7,"removed":true}"#);
+    let record = change(change(record, 0, redeem), 0, redeem);
+    assert_eq!(read::<serde_json::Value>(&record), r#"{"cents":12,"removed":true}"#);
+}
+
+#[test]
+fn nested_fields_follow_their_items_through_any_change() {
+    type Carts<T> = BTreeMap<u8, Vec<T>>;
+    for seed in 0..200 {
+        let (mut rng, mut expected, mut record) =
+            (fastrand::Rng::with_seed(seed), Carts::<New>::new(), None);
+        for _ in 0..20 {
+            let (is_new, key) = (rng.bool(), rng.u8(..2));
+            let items = expected.entry(key).or_default();
+            let (at, points) = (rng.usize(..=items.len()), if is_new { rng.u128(..) } else { 0 });
+            match rng.u8(..8) {
+                0 => rng.shuffle(items),
+                1 if at < items.len() => _ = items.remove(at),
+                2 | 3 if at < items.len() => items[at].count += 1,
+                4 => drop(expected.remove(&key)),
+                _ => items.insert(at, New { id: rng.u128(..), count: 0, points }),
+            }
+            let json = serde_json::to_string(&expected).unwrap();
+            record = match is_new {
+                true => change(record, 0, |it: &mut Carts<New>| it.clone_from(&expected)),
+                false => change(record, 0, |it: &mut Carts<Old>| {
+                    *it = serde_json::from_str(&json).unwrap()
+                }),
+            };
+            assert_eq!(read::<Carts<New>>(&record), json, "seed {seed}");
+        }
+    }
+}

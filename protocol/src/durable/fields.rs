@@ -1,0 +1,291 @@
+//! Finds the fields of a stored state that a type ignores, and carries them past its changes.
+//!
+//! Such a field was added by a newer release or removed by this one, and the two look the same. So it is
+//! taken out of the state and put on a *shelf* in the record, from which a type that knows it gets it back.
+//!
+//! A field that is missing when the state is encoded again need not be unknown: it may have an alias, or
+//! be skipped when it is empty. Giving that one back would resurrect an old value. A field therefore counts
+//! as unknown only if the type also accepts nonsense in its place.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELF_BYTES_MAX};
+
+/// No typed field accepts this value, and an untyped one would write the mark back.
+const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;
+const MARK: &str = "meshwork probe";
+
+/// The fields that the last writer of a state did not know.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Shelf {
+    /// When the newest of them was taken out of the state, in milliseconds since the Unix epoch.
+    pub(super) since_ms: u64,
+    pub(super) fields: Vec<Field>,
+}
+
+/// A field, and the keys and array indexes that lead to its object.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Field {
+    path: Vec<String>,
+    pub(super) name: String,
+    value: Box<RawValue>,
+}
+
+/// A JSON value that keeps the text of its numbers and the order of its keys, unlike `serde_json::Value`.
+#[derive(Clone)]
+enum Json<'a> {
+    /// Each value has its position.
+    Object(BTreeMap<String, (usize, Json<'a>)>),
+    Array(Vec<Json<'a>>),
+    Leaf(&'a RawValue),
+}
+
+struct Entries;
+
+impl<'de> Visitor<'de> for Entries {
+    type Value = Vec<(String, &'de RawValue)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
+}
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Object(fields) => {
+                let by_position: BTreeMap<_, _> =
+                    fields.iter().map(|(name, (at, value))| ((at, name), (name, value))).collect();
+                serializer.collect_map(by_position.into_values())
+            }
+            Self::Array(items) => serializer.collect_seq(items),
+            Self::Leaf(text) => text.serialize(serializer),
+        }
+    }
+}
+
+impl<'a> Json<'a> {
+    fn parse(text: &'a RawValue, depth: usize) -> Self {
+        let inner = |text| Self::parse(text, depth - 1);
+        let parsed = match text.get().as_bytes().first().filter(|_| depth > 0) {
+            Some(b'{') => text.deserialize_map(Entries).ok().map(|entries| {
+                let entries = entries.into_iter().enumerate();
+                Self::Object(
+                    entries.map(|(at, (name, value))| (name, (at, inner(value)))).collect(),
+                )
+            }),
+            Some(b'[') => Vec::<&RawValue>::deserialize(text)
+                .ok()
+                .map(|items| Self::Array(items.into_iter().map(inner).collect())),
+            _ => None,
+        };
+        parsed.unwrap_or(Self::Leaf(text))
+    }
+
+    fn to_text(&self) -> Box<RawValue> {
+        serde_json::value::to_raw_value(self).expect("all keys are strings")
+    }
+
+    fn object_at(&mut self, path: &[String]) -> Option<&mut BTreeMap<String, (usize, Self)>> {
+        match (self, path) {
+            (Self::Object(fields), []) => Some(fields),
+            (Self::Object(fields), [name, rest @ ..]) => fields.get_mut(name)?.1.object_at(rest),
+            (Self::Array(items), [at, rest @ ..]) => {
+                items.get_mut(at.parse::<usize>().ok()?)?.object_at(rest)
+            }
+            _ => None,
+        }
+    }
+
+    /// Adds the fields of `self` that `other` lacks to `found`.
+    fn missing_in(&self, other: &Json<'_>, path: &mut Vec<String>, found: &mut Vec<Field>) {
+        let mut pairs = Vec::new();
+        match (self, other) {
+            (Self::Object(ours), Json::Object(theirs)) => {
+                for (name, (_, value)) in ours {
+                    match theirs.get(name) {
+                        Some((_, other)) => pairs.push((name.clone(), (value, other))),
+                        None => found.push(Field {
+                            path: path.clone(),
+                            name: name.clone(),
+                            value: value.to_text(),
+                        }),
+                    }
+                }
+            }
+            (Self::Array(ours), Json::Array(theirs)) => {
+                pairs.extend(
+                    ours.iter().zip(theirs).enumerate().map(|(at, pair)| (at.to_string(), pair)),
+                );
+            }
+            _ => {}
+        }
+        for (step, (value, other)) in pairs {
+            path.push(step);
+            value.missing_in(other, path, found);
+            path.pop();
+        }
+    }
+
+    /// Returns `true` if `other` has the same value, apart from further fields.
+    fn is_within(&self, other: &Json<'_>) -> bool {
+        match (self, other) {
+            (Self::Object(ours), Json::Object(theirs)) => ours.iter().all(|(name, (_, it))| {
+                theirs.get(name).is_some_and(|other| it.is_within(&other.1))
+            }),
+            (Self::Array(ours), Json::Array(theirs)) => {
+                ours.len() == theirs.len()
+                    && ours.iter().zip(theirs).all(|(it, other)| it.is_within(other))
+            }
+            (Self::Leaf(ours), Json::Leaf(theirs)) => ours.get() == theirs.get(),
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if both are objects with the same first field, which usually identifies them.
+    fn begins_like(&self, other: &Json<'_>) -> bool {
+        let (Self::Object(ours), Json::Object(theirs)) = (self, other) else { return false };
+        let first = ours.iter().min_by_key(|(_, (at, _))| *at);
+        first.is_some_and(|(name, (_, it))| {
+            theirs.get(name).is_some_and(|other| it.is_within(&other.1))
+        })
+    }
+
+    /// Adds `fields` to `moved`, with the paths that their objects have in `new`, unless those are gone.
+    fn follow(
+        &self,
+        new: &Json<'_>,
+        fields: &[Field],
+        path: &mut Vec<String>,
+        moved: &mut Vec<Field>,
+    ) {
+        let depth = path.len();
+        let places = match (self, new) {
+            (Self::Array(old), Json::Array(new)) => places(old, new),
+            _ => Vec::new(),
+        };
+        for group in fields.chunk_by(|a, b| a.path.get(depth) == b.path.get(depth)) {
+            let next = match (self, new, group[0].path.get(depth)) {
+                (_, Json::Object(_), None) => {
+                    moved.extend(group.iter().map(|it| Field { path: path.clone(), ..it.clone() }));
+                    None
+                }
+                (Self::Object(old), Json::Object(new), Some(name)) => old
+                    .get(name)
+                    .zip(new.get(name))
+                    .map(|(old, new)| (name.clone(), &old.1, &new.1)),
+                (Self::Array(old), Json::Array(new), Some(at)) => {
+                    at.parse().ok().and_then(|at: usize| {
+                        let place = (*places.get(at)?)?;
+                        Some((place.to_string(), &old[at], &new[place]))
+                    })
+                }
+                _ => None,
+            };
+            if let Some((step, old, new)) = next {
+                path.push(step);
+                old.follow(new, group, path, moved);
+                path.pop();
+            }
+        }
+    }
+}
+
+/// Returns the new index of each old item: that of an equal item, or else of one that it has changed into.
+fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
+    let (mut places, mut is_taken) = (vec![None; old.len()], vec![false; new.len()]);
+    for is_exact in [true, false] {
+        let mut next = 0;
+        for (item, place) in old.iter().zip(&mut places).filter(|(_, place)| place.is_none()) {
+            let is_match =
+                |other| if is_exact { item.is_within(other) } else { item.begins_like(other) };
+            *place =
+                (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && is_match(&new[*at]));
+            if let Some(at) = *place {
+                (is_taken[at], next) = (true, at + 1);
+            }
+        }
+    }
+    places
+}
+
+/// Returns `state` with those of `fields` that it lacks.
+pub(super) fn restore(state: &RawValue, fields: &[Field]) -> Box<RawValue> {
+    let mut state = Json::parse(state, depth_of(fields));
+    for Field { path, name, value } in fields {
+        if let Some(object) = state.object_at(path) {
+            object.entry(name.clone()).or_insert((usize::MAX, Json::Leaf(value)));
+        }
+    }
+    state.to_text()
+}
+
+fn depth_of(fields: &[Field]) -> usize {
+    fields.iter().map(|it| it.path.len() + 1).max().unwrap_or(0).min(FIELD_DEPTH_MAX)
+}
+
+/// Returns the fields of `stored` that a type ignores. `recode` decodes and encodes a text with that type,
+/// and `recoded` is its result for `stored`.
+pub(super) fn unknown(
+    stored: &RawValue,
+    recoded: &RawValue,
+    recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
+) -> Vec<Field> {
+    // Hash maps only change the order.
+    let census = |text: &RawValue| {
+        let mut counts = [0_u32; 256];
+        text.get().bytes().for_each(|byte| counts[usize::from(byte)] += 1);
+        counts
+    };
+    if stored.get() == recoded.get() || census(stored) == census(recoded) {
+        return Vec::new();
+    }
+    let (stored, mut missing) = (Json::parse(stored, FIELD_DEPTH_MAX), Vec::new());
+    stored.missing_in(&Json::parse(recoded, FIELD_DEPTH_MAX), &mut Vec::new(), &mut missing);
+    let nonsense: &RawValue = serde_json::from_str(NONSENSE).expect("it is JSON");
+    let are_ignored = |fields: &mut dyn Iterator<Item = &Field>| {
+        let mut probe = stored.clone();
+        for Field { path, name, .. } in fields {
+            if let Some(field) = probe.object_at(path).and_then(|it| it.get_mut(name)) {
+                field.1 = Json::Leaf(nonsense);
+            }
+        }
+        recode(probe.to_text().get()).is_some_and(|text| !text.get().contains(MARK))
+    };
+    if missing.is_empty() || are_ignored(&mut missing.iter()) {
+        return missing;
+    }
+    let mut verdicts = BTreeMap::new();
+    let mut is_ignored = |field: &Field| {
+        let may_probe = verdicts.len() < PROBED_FIELDS_MAX;
+        let is_alike = |it: &&Field| (it.path.len(), &it.name) == (field.path.len(), &field.name);
+        let probe = || may_probe && are_ignored(&mut missing.iter().filter(is_alike));
+        *verdicts.entry((field.path.len(), field.name.clone())).or_insert_with(probe)
+    };
+    missing.iter().filter(|field| is_ignored(field)).cloned().collect()
+}
+
+/// Returns the unknown `fields` of the state `old` as they belong into the state `new`.
+pub(super) fn carry(old: &RawValue, fields: &[Field], new: &RawValue) -> Vec<Field> {
+    let depth = if depth_of(fields) > 1 { FIELD_DEPTH_MAX } else { 1 };
+    let (mut old, mut moved) = (Json::parse(old, depth), Vec::new());
+    for Field { path, name, .. } in fields {
+        old.object_at(path).map(|object| object.remove(name));
+    }
+    old.follow(&Json::parse(new, depth), fields, &mut Vec::new(), &mut moved);
+    let mut bytes = 0;
+    moved.retain(|field| {
+        bytes += serde_json::to_string(field).map_or(0, |json| json.len());
+        bytes <= SHELF_BYTES_MAX
+    });
+    moved
+}

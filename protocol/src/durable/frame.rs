@@ -1,0 +1,166 @@
+//! The messages between the hosts of two nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{QueueName, Tenant};
+use crate::job::{Due, JobSpec, Overrides, RetryPolicy, Terms};
+use crate::limits::PARCEL_BYTES_MAX;
+use crate::metadata::Metadata;
+use crate::store::StoreError;
+use crate::trace::TraceContext;
+use crate::wire::codec;
+
+/// A message between two hosts. Any of them may be lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Frame {
+    /// Asks the receiver to handle a message that is not stored.
+    Call {
+        /// Identifies the call on the sender.
+        number: u64,
+        /// How often it has been sent to another node.
+        hops: u8,
+        /// Whether it is certainly no repeat.
+        is_new: bool,
+        /// The message.
+        message: Box<Message>,
+    },
+    /// Answers the call with this number.
+    Reply(u64, Reply),
+    /// The store has a due message for the actor with this tenant and address.
+    Stored(Tenant, Arc<str>),
+    /// Asks whether the receiver can read a record without ignoring any field.
+    Inspect {
+        /// Identifies the question.
+        question: u64,
+        /// The name of the actor's type.
+        actor: Arc<str>,
+        /// The record.
+        record: Arc<str>,
+    },
+    /// Answers that question.
+    Inspected(u64, bool),
+}
+
+impl Frame {
+    /// Returns the payload for the other node.
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// Decodes a payload, and ignores what a newer version has appended. Returns `None` for an unknown kind.
+    pub fn decode(payload: &[u8]) -> Option<Self> {
+        codec::decode_first::<_, { 2 * PARCEL_BYTES_MAX }>(payload).ok().map(|(frame, _)| frame)
+    }
+}
+
+/// The answer to a call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The message has succeeded with this result, which is committed.
+    Done(Arc<str>),
+    /// The store has the message, so the caller has to await its outcome.
+    Stored,
+    /// The host does not take the message, so the caller has to enqueue it.
+    Declined,
+    /// The store has failed, and may or may not have the message. Another node gets `Declined` instead.
+    #[serde(skip)]
+    Failed(StoreError),
+}
+
+/// A message with the options that a [`JobSpec`] does not serialize.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    spec: Arc<JobSpec>,
+    queue: Option<QueueName>,
+    trace: Option<String>,
+    metadata: Option<String>,
+    backoff: Option<(Duration, Duration)>,
+    timeout: Option<Duration>,
+}
+
+impl Message {
+    /// Returns `true` if `job` is a message that needs no check of the store before it starts.
+    pub(super) fn is_direct(job: &JobSpec) -> bool {
+        let rest =
+            Terms { serial: None, queue: None, trace: None, metadata: None, ..job.terms.clone() };
+        job.is_message() && job.due == Due::AtOnce && rest == Terms::default()
+    }
+
+    pub(super) fn new(spec: Arc<JobSpec>) -> Box<Self> {
+        let JobSpec { terms, overrides, .. } = &*spec;
+        Box::new(Self {
+            queue: terms.queue.clone(),
+            trace: terms.trace.as_ref().map(|it| it.as_str().into()),
+            metadata: terms.metadata.as_ref().map(Metadata::to_json),
+            backoff: overrides.retry.map(|it| (it.backoff, it.backoff_max)),
+            timeout: overrides.timeout,
+            spec,
+        })
+    }
+
+    pub(super) fn into_spec(self) -> JobSpec {
+        let retry = self.backoff.map(|(backoff, backoff_max)| RetryPolicy { backoff, backoff_max });
+        let terms = Terms {
+            serial: self.spec.key.clone(),
+            queue: self.queue,
+            trace: self.trace.as_deref().and_then(TraceContext::parse),
+            metadata: self.metadata.as_deref().and_then(Metadata::from_json),
+            ..Terms::default()
+        };
+        let overrides = Overrides { retry, timeout: self.timeout };
+        JobSpec { terms, overrides, ..Arc::unwrap_or_clone(self.spec) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::deque::fixtures::spec;
+
+    #[test]
+    fn call_arrives_with_every_option_that_a_direct_message_can_have() {
+        let trace =
+            TraceContext::new("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "a=b");
+        let terms = Terms {
+            serial: Some("cart/1".into()),
+            queue: QueueName::new("carts").ok(),
+            trace,
+            metadata: Metadata::new([("user", "ada")]).ok(),
+            ..Terms::default()
+        };
+        let overrides =
+            Overrides { retry: Some(RetryPolicy::default()), timeout: Some(Duration::MAX) };
+        let job = JobSpec { key: terms.serial.clone(), pinned: true, terms, overrides, ..spec(1) };
+        assert!(Message::is_direct(&job));
+        let call = Frame::Call {
+            number: 7,
+            hops: 1,
+            is_new: true,
+            message: Message::new(job.clone().into()),
+        };
+        let Some(Frame::Call { message, .. }) = Frame::decode(&call.encode()) else {
+            panic!("no call")
+        };
+        assert_eq!(message.into_spec(), job);
+    }
+
+    #[test]
+    fn frames_keep_their_bytes_and_ignore_what_newer_versions_append() {
+        let inspect = Frame::Inspect { question: 7, actor: "a".into(), record: "{}".into() };
+        for (frame, bytes) in [
+            (Frame::Reply(7, Reply::Done("1".into())), &b"\x01\x07\x00\x011"[..]),
+            (Frame::Reply(7, Reply::Stored), b"\x01\x07\x01"),
+            (Frame::Reply(7, Reply::Declined), b"\x01\x07\x02"),
+            (Frame::Stored(Tenant::default_tenant(), "a/b".into()), b"\x02\x07default\x03a/b"),
+            (inspect, b"\x03\x07\x01a\x02{}"),
+            (Frame::Inspected(7, true), b"\x04\x07\x01"),
+        ] {
+            assert_eq!(frame.encode(), bytes);
+            assert_eq!(Frame::decode(&[bytes, b"more"].concat()), Some(frame));
+        }
+        assert_eq!(Frame::decode(b"\x09"), None);
+    }
+}

@@ -1,0 +1,485 @@
+//! The state machine that runs the turns of all durable actors on a node.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `calls.rs` | where a call goes, and when it is stored |
+//! | `turns.rs` | what an actor reads and runs next |
+//! | `commits.rs` | what is written when a turn ends or a timer fires |
+//! | `misfits.rs` | what happens to a state that this node cannot read in full |
+//!
+//! Invariants: an actor has one turn at a time on a node. A result is sent only after its commit. A call
+//! leaves a mailbox only with its result, or together with all calls behind it, so their order is kept.
+
+mod actor;
+mod calls;
+mod commits;
+mod effect;
+mod misfits;
+mod turns;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::actor::{Actor, Call, Known, Phase, Stirred};
+pub use self::effect::{Effect, Event, Input, Request, Response};
+use super::cache::Cache;
+use super::intake::{Errand, Intake};
+use super::limits::{BUSY_ACTORS_MAX, CLAIMED_MESSAGES_MAX, CLAIMED_UNDER_LIMITS_MAX, SWEEP_EVERY};
+use super::outbox::Outbox;
+use super::readers::Readers;
+use super::record::type_of;
+use super::seats::Seats;
+use crate::fair::{Gates, Sharing};
+use crate::handlers::HandlerSet;
+use crate::id::{HandlerName, NodeId, Owner, Tenant};
+use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
+use crate::jobs::audit::Audit;
+use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::placement::KnownHandlers;
+use crate::jobs::polling::PollConfig;
+use crate::jobs::tidings::{Mesh, Tidings};
+use crate::machine::Machine;
+use crate::queue::HandlerQueue;
+use crate::store::actors::{CloseTurn, CloseTurns, OpenTurn, OpenTurns};
+use crate::store::turns::StateKey;
+use crate::store::{Ended, Finish, NextDue, Run, Start};
+use crate::time::Instant;
+
+/// What a host is built with.
+#[derive(Clone, Debug, Default)]
+pub struct HostConfig {
+    /// All handlers that the node runs, and its queues.
+    pub here: HandlerSet,
+    /// The handlers that its callers may name.
+    pub known: KnownHandlers,
+    /// The handlers of messages, each with the name of its actors' type.
+    pub types: BTreeMap<HandlerName, Arc<str>>,
+    /// Their retry policies.
+    pub policies: BTreeMap<HandlerName, RetryPolicy>,
+    /// The node's own limits.
+    pub sharing: Sharing,
+    /// The settings of polling.
+    pub polling: PollConfig,
+    /// How long a job is reserved for the owner of its key.
+    pub affinity_wait: Duration,
+}
+
+/// The failure of a stored message, on its way to the store.
+#[derive(Clone, Debug)]
+struct Ending {
+    ended: Ended,
+    run: Run,
+    /// The node that should run it next.
+    heir: Option<NodeId>,
+    /// Whether the store has rejected the original error.
+    is_replaced: bool,
+}
+
+/// Runs the durable actors of one node, and passes its calls on to other nodes.
+#[derive(Debug)]
+pub struct Host {
+    config: HostConfig,
+    /// The messages that this node runs, and the names of their types.
+    accepts: HandlerSet,
+    kinds: BTreeSet<Arc<str>>,
+    owner: Owner,
+    is_leased: bool,
+    is_closed: bool,
+    is_idle_awaited: bool,
+    now: Instant,
+    unix_ms: u64,
+    rng: fastrand::Rng,
+    /// Numbers calls, tasks and inserts. It begins at random, so that no reply fits a later process.
+    next_number: u64,
+
+    // The actors.
+    busy: BTreeMap<StateKey, Box<Actor>>,
+    idle: Cache<Known>,
+    /// The busy actors that may be able to take a step. They do so once all inputs of a batch are in.
+    ready: VecDeque<StateKey>,
+    /// The actors for which this node has stored a message. One of them may be the sender, in mid-step.
+    stirred: Vec<StateKey>,
+    seats: Seats,
+    tasks: BTreeMap<u64, StateKey>,
+    /// The crash suspects that wait for their start, and the one that started last, each with the time.
+    suspects: VecDeque<(StateKey, Instant)>,
+    last_suspect: Option<(StateKey, Instant)>,
+    sweep_at: Option<Instant>,
+
+    // The calls.
+    call_units: (usize, BTreeMap<Tenant, usize>),
+    /// The calls that were passed on, oldest first, each with its node.
+    relayed: BTreeMap<u64, (NodeId, Call)>,
+    /// The calls that are being stored, each with whether they come from a mailbox.
+    storing: BTreeMap<u64, (Vec<Call>, bool)>,
+    /// Whether a kind of message is free of pauses and mesh-wide limits, and until when that counts.
+    clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
+
+    // The other nodes.
+    mesh: Mesh,
+    /// The peers that get no frames, and until when.
+    unlinked: BTreeMap<NodeId, Instant>,
+    readers: Readers,
+
+    // The store.
+    intake: Intake,
+    opens: Outbox<OpenTurn>,
+    closes: Outbox<Arc<CloseTurn>>,
+    starts: Outbox<Claim>,
+    ends: Outbox<Ending>,
+
+    effects: VecDeque<Effect>,
+}
+
+impl Host {
+    /// Creates the host of `owner`. `seed` must differ between hosts, because it decides states' versions.
+    pub fn new(owner: Owner, mut config: HostConfig, seed: u64) -> Self {
+        config.types.retain(|handler, _| config.here.contains(handler));
+        let others =
+            config.here.names().filter(|it| !config.types.contains_key(it)).cloned().collect();
+        let weights = Gates::new(config.sharing.clone()).begin_claim().options;
+        let mut rng = fastrand::Rng::with_seed(seed);
+        Self {
+            accepts: config.here.only(|handler| config.types.contains_key(handler)),
+            kinds: config.types.values().cloned().collect(),
+            is_leased: true,
+            is_closed: false,
+            is_idle_awaited: false,
+            now: Instant::ZERO,
+            unix_ms: 0,
+            next_number: rng.u64(1..1 << 62),
+            rng,
+            busy: BTreeMap::new(),
+            idle: Cache::new(1),
+            ready: VecDeque::new(),
+            stirred: Vec::new(),
+            seats: Seats::new(config.sharing.clone()),
+            tasks: BTreeMap::new(),
+            suspects: VecDeque::new(),
+            last_suspect: None,
+            sweep_at: None,
+            call_units: Default::default(),
+            relayed: BTreeMap::new(),
+            storing: BTreeMap::new(),
+            clearances: BTreeMap::new(),
+            mesh: Mesh::alone(&owner.node, &config.here),
+            unlinked: BTreeMap::new(),
+            readers: Readers::default(),
+            intake: Intake::new(
+                &owner.node,
+                others,
+                weights,
+                (config.polling, config.affinity_wait),
+            ),
+            opens: Outbox::default(),
+            closes: Outbox::default(),
+            starts: Outbox::default(),
+            ends: Outbox::default(),
+            effects: VecDeque::new(),
+            config,
+            owner,
+        }
+    }
+
+    /// Returns `true` if no actor is busy and no caller waits.
+    pub fn is_idle(&self) -> bool {
+        self.busy.is_empty() && self.relayed.is_empty() && self.storing.is_empty()
+    }
+
+    /// Returns the claims that the host holds on messages.
+    pub fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.busy.values().flat_map(|actor| actor.claims())
+    }
+
+    /// Removes the claims that the host holds from an audit.
+    pub fn audit(&self, audit: &mut Audit) {
+        audit.confirm(&self.claims().collect(), self.opens.in_flight_since());
+    }
+
+    fn number(&mut self) -> u64 {
+        self.next_number += 1;
+        self.next_number
+    }
+
+    /// Returns `true` if the node takes further messages.
+    fn is_open(&self) -> bool {
+        self.is_leased && !self.is_closed && !self.kinds.is_empty()
+    }
+
+    /// Returns `true` if this node can run `job` as a message to the actor that its serial key names.
+    fn hosts(&self, job: &JobSpec) -> bool {
+        let kind = job.terms.serial.as_deref().map(type_of);
+        self.accepts.runs(job) && self.config.types.get(&job.handler).map(|it| &**it) == kind
+    }
+
+    /// Changes an actor, which is made busy if necessary, and lets it take its next step afterwards.
+    fn with(&mut self, key: &StateKey, change: impl FnOnce(&mut Self, &mut Actor)) {
+        let mut actor = self.busy.remove(key).unwrap_or_else(|| {
+            let kind = self.kinds.get(type_of(&key.key)).cloned().unwrap_or_default();
+            Box::new(Actor::new(key.clone(), kind, self.idle.take(key).unwrap_or_default()))
+        });
+        change(self, &mut actor);
+        if actor.phase == Phase::Ready && self.ready.back() != Some(key) {
+            self.ready.push_back(key.clone());
+        }
+        self.busy.insert(key.clone(), actor);
+    }
+
+    /// Changes each busy actor for which `is_wanted` holds.
+    fn with_each(
+        &mut self,
+        is_wanted: impl Fn(&Actor) -> bool,
+        change: impl Fn(&mut Self, &mut Actor),
+    ) {
+        let keys: Vec<_> =
+            self.busy.values().filter(|it| is_wanted(it)).map(|it| it.key.clone()).collect();
+        keys.iter().for_each(|key| self.with(key, &change));
+    }
+
+    /// Notes that the store has a due message for an actor.
+    fn stir(&mut self, key: &StateKey) {
+        if self.kinds.contains(type_of(&key.key)) {
+            self.with(key, |_, actor| actor.stir(Stirred::Hinted));
+        } else {
+            // An ordinary job can be addressed like a message.
+            self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::now(0)));
+        }
+    }
+
+    /// Leaves stored messages to a claim: this node's, or else that of a peer.
+    fn leave_to_claims(&mut self) {
+        self.intake.expect(self.now, Duration::ZERO);
+        // Only other groups have other handlers and queues.
+        let (is_open, delegates) =
+            (self.is_open(), self.mesh.roles.delegates(self.now.as_micros()));
+        let peers = delegates.filter(|(_, is_own_group)| !is_own_group || !is_open);
+        self.effects.extend(peers.map(|(node, _)| Effect::Nudge(node.clone(), Nudge::WAKE)));
+    }
+
+    fn claimed(&mut self, job: ClaimedJob) {
+        let JobSpec { id, tenant, key, terms, .. } = &*job.spec;
+        let is_timer = job.spec.is_timer() && key.is_some();
+        // A message without an address gets an actor of its own, where it fails.
+        let address = if is_timer { key } else { &terms.serial };
+        let key = StateKey {
+            tenant: tenant.clone(),
+            key: address.clone().unwrap_or_else(|| id.to_string().into()),
+        };
+        self.with(&key, |_, actor| {
+            if is_timer {
+                actor.stir(Stirred::Surely);
+            } else if actor.claims().all(|claim| claim != job.claim()) {
+                actor.arrived = Some(job);
+            }
+        });
+    }
+
+    fn tidings(&mut self, tidings: Tidings) {
+        match tidings {
+            Tidings::Mesh(mesh) => {
+                self.mesh = mesh;
+                let waiting = self.readers.clear();
+                self.resume(&waiting);
+            }
+            Tidings::Nudge(nudge) => self.intake.nudged(self.now, nudge, &self.mesh),
+            Tidings::Notice(Notice::Message { tenant, address }) => {
+                self.stir(&StateKey { tenant, key: address });
+            }
+            Tidings::Notice(notice) => self.intake.notice(self.now, notice, &self.mesh),
+            Tidings::Stored(job, node) => self.announce(&job, node),
+        }
+    }
+
+    fn response(&mut self, response: Response) {
+        let now = self.now;
+        match response {
+            Response::Open(all) => {
+                for (key, request, opened) in self.opens.answered(now, all) {
+                    self.with(&key, |host, actor| host.opened(actor, &request, opened));
+                }
+            }
+            Response::Close(all) => {
+                for (key, turn, closed) in self.closes.answered(now, all) {
+                    self.with(&key, |host, actor| host.closed(actor, &turn, closed));
+                }
+            }
+            Response::Start(all) => {
+                for (key, _, may_run) in self.starts.answered(now, all) {
+                    self.with(&key, |host, actor| host.started(actor, may_run == Ok(true)));
+                }
+            }
+            Response::Finish(all) => {
+                for (key, ending, is_recorded) in self.ends.answered(now, all) {
+                    self.with(&key, |host, actor| host.finished(actor, ending, &is_recorded));
+                }
+            }
+            Response::Release(_) => self.leave_to_claims(),
+            Response::Insert(number, inserted) => self.stored(number, inserted),
+            Response::Claim(claimed) => {
+                let jobs = self.intake.claimed(now, claimed.ok(), &self.mesh);
+                jobs.into_iter().for_each(|job| self.claimed(job));
+            }
+            Response::Look(Ok(upcoming)) => self.intake.looked(now, &upcoming, &self.mesh),
+            // The next poll finds what is due.
+            Response::Look(Err(_)) => {}
+            Response::Route(routed) => self.intake.routed(now, routed.unwrap_or_default()),
+        }
+    }
+
+    /// Drops all turns and claims, which the end of the lease returns to the store. Calls are stored.
+    fn cancel_all(&mut self) {
+        self.is_leased = false;
+        self.effects.extend(std::mem::take(&mut self.tasks).into_keys().map(Effect::Abort));
+        (self.suspects, self.last_suspect) = Default::default();
+        self.readers.clear();
+        self.opens.clear();
+        self.closes.clear();
+        self.starts.clear();
+        self.ends.clear();
+        self.with_each(
+            |_| true,
+            |host, actor| {
+                host.end_turn(actor);
+                (actor.arrived, actor.known.is_clear) = (None, false);
+                actor.mailbox.iter_mut().for_each(|call| call.is_new = false);
+            },
+        );
+    }
+
+    /// Does whatever the last inputs have made possible.
+    fn advance(&mut self) {
+        std::mem::take(&mut self.stirred).iter().for_each(|key| self.stir(key));
+        self.start_suspects();
+        loop {
+            if let Some((key, lane)) = self.seats.grant(self.now) {
+                self.with(&key, |_, actor| (actor.seat, actor.phase) = (Some(lane), Phase::Ready));
+            } else if let Some(key) = self.ready.pop_front() {
+                self.step(key);
+            } else {
+                break;
+            }
+        }
+        self.send_batches();
+        if self.is_open() {
+            self.claim();
+        }
+        if !self.is_idle() {
+            self.sweep_at.get_or_insert(self.now + SWEEP_EVERY);
+        } else if !self.intake.is_claiming() && std::mem::take(&mut self.is_idle_awaited) {
+            self.effects.push_back(Effect::Idle);
+        }
+    }
+
+    fn send_batches(&mut self) {
+        let (now, owner) = (self.now, || self.owner.clone());
+        let finish = |endings: Vec<Ending>| {
+            let reassigned =
+                endings.iter().filter_map(|it| Some((it.ended.claim, it.heir.clone()?))).collect();
+            let (ended, runs) = endings.into_iter().map(|it| (it.ended, it.run)).unzip();
+            Request::Finish(Finish { ended, reassigned, runs })
+        };
+        let open = |turns| {
+            Request::Open(OpenTurns { owner: owner(), accepts: self.accepts.clone(), turns })
+        };
+        let requests = [
+            self.opens.take(now).map(open),
+            self.closes.take(now).map(|turns| Request::Close(CloseTurns { owner: owner(), turns })),
+            self.starts.take(now).map(|claims| Request::Start(Start { owner: owner(), claims })),
+            self.ends.take(now).map(finish),
+        ];
+        self.effects.extend(requests.into_iter().flatten().map(Effect::Store));
+    }
+
+    fn claim(&mut self) {
+        let has_limits = self.seats.gates().has_any_limits();
+        let max = if has_limits { CLAIMED_UNDER_LIMITS_MAX } else { CLAIMED_MESSAGES_MAX };
+        let max = max.min(self.seats.room()).min(BUSY_ACTORS_MAX.saturating_sub(self.busy.len()));
+        let exclusions = || self.seats.exclusions(&self.config.types);
+        if let Some(mut claim) =
+            self.intake.poll(self.now, (&self.owner, &self.mesh), max, exclusions)
+        {
+            claim.start = if has_limits { 0 } else { max };
+            self.effects.push_back(Effect::Store(Request::Claim(claim)));
+        }
+        self.effects.extend(self.intake.errands.drain(..).map(|errand| match errand {
+            Errand::Look => Effect::Store(Request::Look(NextDue { node: self.owner.node.clone() })),
+            Errand::Route(route) => Effect::Store(Request::Route(route)),
+            Errand::Nudge(node, nudge) => Effect::Nudge(node, nudge),
+        }));
+    }
+}
+
+impl Machine for Host {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn handle(&mut self, now: Instant, input: Input) {
+        self.now = now;
+        match input {
+            Input::Call { caller, job } => self.call(caller, job),
+            Input::Frame(from, frame) => self.receive(from, frame),
+            Input::LinkLost(node) => self.unlink(&node),
+            Input::Tidings(tidings) => self.tidings(tidings),
+            Input::Response(response) => self.response(response),
+            Input::Ran(task, ran) => {
+                if let Some(key) = self.tasks.remove(&task) {
+                    self.with(&key, |host, actor| host.ran(actor, ran));
+                }
+            }
+            Input::Claimed(job) => self.claimed(job),
+            Input::Cancelled(claims) => self.cancel(&claims),
+            Input::Time(unix_ms) => self.unix_ms = unix_ms,
+            Input::Generation(generation) if generation == self.owner.generation => {}
+            Input::Generation(generation) => {
+                self.cancel_all();
+                (self.owner.generation, self.is_leased) = (generation, true);
+                self.intake.restart();
+            }
+            Input::CancelAll => self.cancel_all(),
+            Input::Close => {
+                (self.is_closed, self.is_idle_awaited) = (true, true);
+                self.suspects.clear();
+                self.with_each(
+                    |it| matches!(it.phase, Phase::Queued(_) | Phase::Suspect),
+                    Self::leave_seat,
+                );
+            }
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        self.now = now;
+        self.idle.evict(now);
+        self.seats.handle_timeout(now);
+        if self.is_open() {
+            self.intake.handle_timeout(now, &self.mesh);
+        }
+        if self.sweep_at.take_if(|at| *at <= now).is_some() {
+            self.sweep_calls();
+            self.resume_settled();
+            self.with_each(|it| it.phase == Phase::Resting, |_, actor| actor.phase = Phase::Ready);
+        }
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        if self.effects.is_empty() {
+            self.advance();
+        }
+        self.effects.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let deadlines = [
+            self.sweep_at,
+            self.idle.poll_timeout(),
+            self.seats.gates().next_deadline(),
+            self.intake.poll_timeout(&self.mesh).filter(|_| self.is_open()),
+            self.opens.poll_timeout(),
+            self.closes.poll_timeout(),
+            self.starts.poll_timeout(),
+            self.ends.poll_timeout(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+}

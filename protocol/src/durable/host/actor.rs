@@ -1,0 +1,182 @@
+//! What a host knows of one actor.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::durable::seats::Lane;
+use crate::durable::turn::Ran;
+use crate::id::{JobId, NodeId};
+use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::store::turns::{State, StateKey};
+use crate::time::Instant;
+
+/// A message that is not stored, and whose caller waits.
+#[derive(Debug)]
+pub(super) struct Call {
+    /// The caller's node unless it is this one, and its number there.
+    pub(super) caller: (Option<NodeId>, u64),
+    pub(super) key: StateKey,
+    pub(super) job: Arc<JobSpec>,
+    /// Grows with each call that enters a mailbox.
+    pub(super) number: u64,
+    /// When it entered the mailbox or was passed on.
+    pub(super) since: Instant,
+    pub(super) hops: u8,
+    /// Whether it may run before it is stored.
+    pub(super) is_new: bool,
+}
+
+/// What the host remembers between turns. All of it may be stale, and commits check it.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    pub(super) state: State,
+    pub(super) timers: Vec<JobId>,
+    /// Whether the store had nothing for the actor to do, so that a call can run without a read.
+    pub(super) is_clear: bool,
+    /// This many messages get a turn each, because one of them may spoil a turn or crash the node.
+    pub(super) alone: usize,
+    /// The symptom of the state's unknown fields.
+    pub(super) symptom: Option<u64>,
+}
+
+/// How sure it is that the store has something for the actor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stirred {
+    #[default]
+    No,
+    /// A busy host leaves this to its claims.
+    Hinted,
+    /// This node holds a timer, or has to learn what has become of a request.
+    Surely,
+}
+
+/// What the last read has found behind the front of the key.
+#[derive(Debug)]
+pub(super) struct View {
+    pub(super) followers: Vec<Arc<JobSpec>>,
+    /// The calls below this number were waiting before the read, and so may come right after the followers.
+    pub(super) calls_below: u64,
+}
+
+/// The messages of a turn: the leader, if there is one, its followers, and then calls.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cast {
+    pub(super) messages: Vec<Arc<ClaimedJob>>,
+    /// How many of them are stored.
+    pub(super) stored: usize,
+    /// The number of the first call. If the mailbox no longer begins with it, the calls have been stored.
+    pub(super) first_call: Option<u64>,
+}
+
+/// The end of a turn whose calls have to be stored first. It counts if they then lead on the same state.
+#[derive(Debug)]
+pub(super) struct Kept {
+    pub(super) basis: (i64, Vec<JobId>),
+    pub(super) messages: Vec<JobId>,
+    pub(super) ran: Ran,
+}
+
+/// What an actor waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Nothing.
+    #[default]
+    Ready,
+    /// A seat.
+    Queued(Lane),
+    /// A read, which was requested before the call with this number arrived.
+    Opening(u64),
+    /// Another request to the store.
+    Writing,
+    /// The crash suspects before it.
+    Suspect,
+    /// The task with this number.
+    Running(u64),
+    /// The peers that may be able to read its state.
+    Asking,
+    /// The next sweep, after repeated failures.
+    Resting,
+}
+
+/// The front of the key, on which this node has a claim.
+#[derive(Debug)]
+pub(super) struct Leader {
+    pub(super) job: Arc<ClaimedJob>,
+    pub(super) is_started: bool,
+    /// Whether its start has been reported.
+    pub(super) has_begun: bool,
+}
+
+impl From<ClaimedJob> for Leader {
+    fn from(job: ClaimedJob) -> Self {
+        Self { is_started: job.started_in.is_some(), job: job.into(), has_begun: false }
+    }
+}
+
+/// An actor that has something to do.
+#[derive(Debug)]
+pub(super) struct Actor {
+    pub(super) key: StateKey,
+    /// The name of its type, which is empty if this node has no such type.
+    pub(super) kind: Arc<str>,
+    pub(super) known: Known,
+    pub(super) phase: Phase,
+    pub(super) seat: Option<Lane>,
+    pub(super) mailbox: VecDeque<Call>,
+    /// Whether calls from the mailbox are being stored. No turn begins meanwhile.
+    pub(super) is_storing: bool,
+    pub(super) stirred: Stirred,
+    pub(super) leader: Option<Leader>,
+    /// A claim that has arrived during a turn. The next read shows whether it still holds.
+    pub(super) arrived: Option<ClaimedJob>,
+    pub(super) cancelled: Option<Claim>,
+    pub(super) view: Option<View>,
+    pub(super) cast: Cast,
+    pub(super) kept: Option<Kept>,
+    pub(super) conflicts: u8,
+}
+
+impl Actor {
+    pub(super) fn new(key: StateKey, kind: Arc<str>, known: Known) -> Self {
+        Self {
+            key,
+            kind,
+            known,
+            phase: Phase::Ready,
+            seat: None,
+            mailbox: VecDeque::new(),
+            is_storing: false,
+            stirred: Stirred::No,
+            leader: None,
+            arrived: None,
+            cancelled: None,
+            view: None,
+            cast: Cast::default(),
+            kept: None,
+            conflicts: 0,
+        }
+    }
+
+    pub(super) fn stir(&mut self, stirred: Stirred) {
+        (self.stirred, self.known.is_clear) = (self.stirred.max(stirred), false);
+    }
+
+    /// Returns the next message, as far as it is known.
+    pub(super) fn first(&self) -> Option<&Arc<JobSpec>> {
+        self.leader.as_ref().map(|it| &it.job.spec).or(self.mailbox.front().map(|call| &call.job))
+    }
+
+    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.leader.iter().map(|it| &*it.job).chain(&self.arrived).map(ClaimedJob::claim)
+    }
+
+    /// Returns `true` if the leader is cancelled.
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| Some(leader.job.claim()) == self.cancelled)
+    }
+
+    /// Returns `true` if the calls of the turn are still in the mailbox.
+    pub(super) fn has_calls_of_turn(&self) -> bool {
+        self.mailbox.front().is_some_and(|call| Some(call.number) == self.cast.first_call)
+    }
+}

@@ -1,0 +1,310 @@
+//! Takes a call to its actor, and to the store if it cannot be answered soon.
+//!
+//! Storing a call is always safe, even while a turn here or elsewhere is committing it. Both insert the
+//! same id, and only the first has an effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Host;
+use super::actor::{Actor, Call, Phase, Stirred};
+use super::effect::{Effect, Event, Request};
+use crate::durable::frame::{Frame, Message, Reply};
+use crate::durable::limits::{
+    CALL_PATIENCE, CALL_UNITS_MAX, CLEARANCE, NEW_CALL_AGE, PEER_PAUSE, RELAY_PATIENCE,
+    VERDICTS_MAX,
+};
+use crate::id::NodeId;
+use crate::job::{ClaimedJob, Due, JobSpec, Permit};
+use crate::jobs::nudge::Nudge;
+use crate::jobs::placement::check_job;
+use crate::queue::HandlerQueue;
+use crate::store::rules::insert_units;
+use crate::store::turns::StateKey;
+use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
+
+impl Host {
+    /// Takes the call of a caller on this node.
+    pub(super) fn call(&mut self, caller: u64, job: JobSpec) {
+        let is_new =
+            u128::from(job.enqueued_ms.abs_diff(job.id.unix_ms())) < NEW_CALL_AGE.as_millis();
+        let is_job =
+            self.config.here.contains(&job.handler) && !self.accepts.contains(&job.handler);
+        let may_route = !self.is_closed && !is_job && self.config.known.contains_key(&job.handler);
+        let node = self.host_of(&job).filter(|_| may_route);
+        let call = self.admit((None, caller), node.as_ref().map(|_| job), 0, is_new);
+        match call.zip(node) {
+            Some((call, node)) if node == self.owner.node => self.deliver(call),
+            Some((call, node)) => self.relay(call, node),
+            None => {}
+        }
+    }
+
+    pub(super) fn receive(&mut self, from: NodeId, frame: Frame) {
+        match frame {
+            Frame::Call { number, hops, is_new, message } => {
+                let job = Some(message.into_spec()).filter(|job| self.is_open() && self.hosts(job));
+                if let Some(call) = self.admit((Some(from), number), job, hops, is_new) {
+                    self.deliver(call);
+                }
+            }
+            Frame::Reply(number, reply) => match (self.relayed.remove(&number), reply) {
+                (Some((node, call)), Reply::Declined) => {
+                    self.unlinked.insert(node, self.now + PEER_PAUSE);
+                    self.take_back(call);
+                }
+                (Some((_, call)), reply) => self.reply(call, reply),
+                (None, _) => {}
+            },
+            Frame::Stored(tenant, key) => self.stir(&StateKey { tenant, key }),
+            Frame::Inspect { question, actor, record }
+                if self.is_open() && self.kinds.contains(&actor) =>
+            {
+                self.effects.push_back(Effect::Inspect { peer: from, question, actor, record });
+            }
+            Frame::Inspect { question, .. } => {
+                self.effects.push_back(Effect::Send(from, Frame::Inspected(question, false)));
+            }
+            Frame::Inspected(question, can_read) => {
+                self.readers.answered(question, from, can_read);
+                self.resume_settled();
+            }
+        }
+    }
+
+    /// Returns the call if it is valid and there is room for it. Otherwise it is declined.
+    fn admit(
+        &mut self,
+        caller: (Option<NodeId>, u64),
+        job: Option<JobSpec>,
+        hops: u8,
+        is_new: bool,
+    ) -> Option<Call> {
+        let (all, by_tenant) = &mut self.call_units;
+        let has_room = |job: &JobSpec| {
+            *all < CALL_UNITS_MAX
+                && by_tenant.get(&job.tenant).is_none_or(|it| *it < CALL_UNITS_MAX / 2)
+        };
+        let job =
+            job.filter(Message::is_direct).filter(has_room).and_then(|job| check_job(job).ok());
+        let Some((key, job)) = job.as_ref().and_then(StateKey::of).zip(job) else {
+            self.send_reply(caller, Reply::Declined);
+            return None;
+        };
+        *all += insert_units(&job);
+        *by_tenant.entry(job.tenant.clone()).or_default() += insert_units(&job);
+        Some(Call { caller, key, job: job.into(), number: 0, since: self.now, hops, is_new })
+    }
+
+    pub(super) fn reply(&mut self, Call { caller, job, .. }: Call, reply: Reply) {
+        let (all, by_tenant) = &mut self.call_units;
+        *all -= insert_units(&job);
+        if *by_tenant
+            .entry(job.tenant.clone())
+            .and_modify(|it| *it -= insert_units(&job))
+            .or_default()
+            == 0
+        {
+            by_tenant.remove(&job.tenant);
+        }
+        self.send_reply(caller, reply);
+    }
+
+    fn send_reply(&mut self, (node, number): (Option<NodeId>, u64), reply: Reply) {
+        self.effects.push_back(match (node, reply) {
+            (None, reply) => Effect::Reply(number, reply),
+            (Some(node), Reply::Failed(_)) => {
+                Effect::Send(node, Frame::Reply(number, Reply::Declined))
+            }
+            (Some(node), reply) => Effect::Send(node, Frame::Reply(number, reply)),
+        });
+    }
+
+    fn deliver(&mut self, call: Call) {
+        let call = Call { number: self.number(), since: self.now, ..call };
+        self.with(&call.key.clone(), |_, actor| actor.mailbox.push_back(call));
+    }
+
+    // Other nodes.
+
+    pub(super) fn is_linked(&self, node: &NodeId) -> bool {
+        self.unlinked.get(node).is_none_or(|until| *until <= self.now)
+    }
+
+    /// Returns the first node on the ring that can run a message and can be reached.
+    pub(super) fn host_of(&self, job: &JobSpec) -> Option<NodeId> {
+        let (router, me, of) = (&self.mesh.router, &self.owner.node, HandlerQueue::of(job));
+        let is_able = |node: &NodeId| match node == me {
+            true => self.is_open() && self.hosts(job),
+            false => self.is_linked(node) && router.peers().runs(node, &of),
+        };
+        let owner = router.ring().owner_among(job.terms.serial.as_deref()?, is_able);
+        owner.or_else(|| is_able(me).then_some(me)).cloned()
+    }
+
+    /// Returns the affinity for a job: `preferred` if it has no key, unless that node cannot run it.
+    pub(super) fn place(&self, job: &JobSpec, preferred: &NodeId) -> NodeId {
+        let (router, of) = (&self.mesh.router, HandlerQueue::of(job));
+        let runs = |node: &NodeId| {
+            router.peers().runs(node, &of) && !(self.is_closed && *node == self.owner.node)
+        };
+        let node = match &job.key {
+            Some(key) => router.ring().owner_among(key, runs),
+            None if runs(preferred) => None,
+            None => router.ring().owner_among(&job.id.to_string(), runs),
+        };
+        node.unwrap_or(preferred).clone()
+    }
+
+    pub(super) fn relay(&mut self, call: Call, node: NodeId) {
+        let (number, call) = (self.number(), Call { since: self.now, hops: call.hops + 1, ..call });
+        let message = Message::new(call.job.clone());
+        let frame = Frame::Call { number, hops: call.hops, is_new: call.is_new, message };
+        self.effects.push_back(Effect::Send(node.clone(), frame));
+        self.relayed.insert(number, (node, call));
+    }
+
+    /// Stops waiting for a peer, and avoids it for a while.
+    pub(super) fn unlink(&mut self, node: &NodeId) {
+        self.unlinked.retain(|_, until| self.now < *until);
+        if self.unlinked.insert(node.clone(), self.now + PEER_PAUSE).is_none() {
+            // This stands for the announcements that it may have missed.
+            self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
+        }
+        let calls: Vec<_> = self.relayed.extract_if(.., |_, (to, _)| to == node).collect();
+        calls.into_iter().for_each(|(_, (_, call))| self.take_back(call));
+        self.readers.lost(node);
+        self.resume_settled();
+    }
+
+    /// Stores a call that another node has not answered. That node may have handled it, or died of it.
+    fn take_back(&mut self, call: Call) {
+        if self.hosts(&call.job) {
+            self.deliver(Call { is_new: false, ..call });
+        } else {
+            self.insert(vec![call], false, false);
+        }
+    }
+
+    /// Notifies `node` of a job that this node has stored. The actor of a due message is named.
+    pub(super) fn announce(&mut self, job: &JobSpec, node: NodeId) {
+        let due_in = Duration::from_millis(match job.due {
+            Due::AtOnce => 0,
+            Due::At { unix_ms } => unix_ms.saturating_sub(self.unix_ms),
+            Due::After { ms } => ms,
+        });
+        let key = StateKey::of(job).filter(|_| job.is_message() && due_in.is_zero());
+        match (key, node == self.owner.node) {
+            (Some(key), true) if self.hosts(job) => self.stirred.push(key),
+            (_, true) if self.accepts.runs(job) => self.intake.expect(self.now, due_in),
+            (Some(StateKey { tenant, key }), false) if self.is_linked(&node) => {
+                self.effects.push_back(Effect::Send(node, Frame::Stored(tenant, key)));
+            }
+            _ => self
+                .effects
+                .push_back(Effect::Nudge(node, Nudge { priority: job.priority, due_in })),
+        }
+    }
+
+    // The store.
+
+    /// Returns whether `job` is free of pauses and mesh-wide limits, if the store has said so recently.
+    pub(super) fn clearance(&self, job: &JobSpec) -> Option<bool> {
+        let (is_free, until) = self.clearances.get(&(job.tenant.clone(), HandlerQueue::of(job)))?;
+        (self.now < *until).then_some(*is_free)
+    }
+
+    pub(super) fn set_clearance(&mut self, job: &JobSpec, is_free: Option<bool>) {
+        if self.clearances.len() >= VERDICTS_MAX {
+            self.clearances.clear();
+        }
+        let kind = (job.tenant.clone(), HandlerQueue::of(job));
+        match is_free {
+            Some(is_free) => self.clearances.insert(kind, (is_free, self.now + CLEARANCE)),
+            None => self.clearances.remove(&kind),
+        };
+    }
+
+    pub(super) fn sweep_calls(&mut self) {
+        let now = self.now;
+        while let Some((node, _)) =
+            self.relayed.values().next().filter(|it| it.1.since + RELAY_PATIENCE <= now)
+        {
+            self.unlink(&node.clone());
+        }
+        let is_late =
+            |it: &Actor| it.mailbox.front().is_some_and(|call| call.since + CALL_PATIENCE <= now);
+        self.with_each(is_late, Self::store_mailbox);
+    }
+
+    /// Stores all calls of an actor. If it can, the first also becomes the leader.
+    pub(super) fn store_mailbox(&mut self, actor: &mut Actor) {
+        if actor.mailbox.is_empty() || std::mem::replace(&mut actor.is_storing, true) {
+            return;
+        }
+        if matches!(actor.phase, Phase::Queued(_)) && actor.leader.is_none() {
+            self.leave_seat(actor);
+        }
+        let has_begun = matches!(actor.phase, Phase::Running(_)) || actor.kept.is_some();
+        let lane = self.seats.lane(&actor.key.tenant, &actor.kind, None);
+        let may_lead = has_begun || (self.may_claim(actor) && self.seats.is_quiet(&lane));
+        self.insert(actor.mailbox.drain(..).collect(), true, may_lead && actor.leader.is_none());
+    }
+
+    fn insert(&mut self, calls: Vec<Call>, is_of_mailbox: bool, may_lead: bool) {
+        let (number, me) = (self.number(), &self.owner.node);
+        let jobs = calls.iter().enumerate().map(|(nth, Call { job, .. })| {
+            let leads = may_lead && nth == 0;
+            let affinity = self.host_of(job).unwrap_or_else(|| self.place(job, me));
+            NewJob { spec: job.clone(), affinity, claim: leads, start: leads }
+        });
+        let insert = Insert { owner: self.owner.clone(), jobs: jobs.collect() };
+        self.effects.push_back(Effect::Store(Request::Insert(number, insert)));
+        self.storing.insert(number, (calls, is_of_mailbox));
+    }
+
+    pub(super) fn stored(&mut self, number: u64, response: StoreResult<Vec<Inserted>>) {
+        let Some((mut calls, is_of_mailbox)) = self.storing.remove(&number) else { return };
+        let (key, first) = (calls[0].key.clone(), calls[0].job.clone());
+        let mut leader = None;
+        match response {
+            Ok(all) => {
+                leader = all.first().and_then(|inserted| self.leader_of(&first, *inserted));
+                for (call, inserted) in calls.into_iter().zip(all) {
+                    let is_new = inserted != Inserted::Duplicate;
+                    self.effects
+                        .extend(is_new.then(|| Effect::Event(Event::Accepted(call.job.clone()))));
+                    self.reply(call, Reply::Stored);
+                }
+            }
+            // Only the claim needed the lease.
+            Err(StoreError::LeaseLost(_)) => return self.insert(calls, is_of_mailbox, false),
+            // One bad message must not fail the others.
+            Err(StoreError::Unusable(_)) if calls.len() > 1 => {
+                let last = calls.split_off(calls.len() - 1);
+                calls.into_iter().for_each(|call| self.insert(vec![call], false, false));
+                return self.insert(last, is_of_mailbox, false);
+            }
+            Err(error) => {
+                calls.into_iter().for_each(|call| self.reply(call, Reply::Failed(error.clone())));
+            }
+        }
+        if !is_of_mailbox {
+            let node = self.host_of(&first).unwrap_or_else(|| self.place(&first, &self.owner.node));
+            return self.announce(&first, node);
+        }
+        self.with(&key, |_, actor| {
+            actor.is_storing = false;
+            actor.arrived = leader.or(actor.arrived.take());
+            actor.stir(Stirred::Hinted);
+        });
+    }
+
+    fn leader_of(&self, job: &Arc<JobSpec>, inserted: Inserted) -> Option<ClaimedJob> {
+        let (token, is_started) = inserted.claim()?;
+        let permit =
+            if matches!(inserted, Inserted::Gated { .. }) { Permit::Spare } else { Permit::None };
+        let started_in = is_started.then_some(self.owner.generation);
+        Some(ClaimedJob { token, started_in, permit, ..ClaimedJob::unclaimed(job.clone()) })
+    }
+}

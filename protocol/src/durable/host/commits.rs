@@ -1,0 +1,317 @@
+//! Writes the results of a turn, the failure of a message and the firing of a timer.
+//!
+//! Only a stored message can fail, because attempts, backoff and dead letters belong to the store. A call
+//! that fails is therefore stored first, and its error counts if it then leads on the same state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::actor::{Actor, Kept, Phase, Stirred};
+use super::effect::{Effect, Event};
+use super::{Ending, Host};
+use crate::durable::frame::{Frame, Reply};
+use crate::durable::limits::MESSAGE_WAIT;
+use crate::durable::record::{Record, message_of_timer};
+use crate::durable::turn::{Failure, Outcome, Ran};
+use crate::id::NodeId;
+use crate::job::{AttemptEnd, Disposition, Due, JobSpec, Permit, fired_origin};
+use crate::jobs::executor::replace_text;
+use crate::jobs::nudge::Nudge;
+use crate::limits::LAPSE_PAUSE;
+use crate::store::actors::{CloseTurn, Closed};
+use crate::store::limits::UNREAD_SIGNALS_MAX;
+use crate::store::{Ended, NewJob, Run, StoreResult};
+
+impl Host {
+    pub(super) fn ran(&mut self, actor: &mut Actor, ran: Ran) {
+        actor.phase = Phase::Ready;
+        match ran {
+            Ran::Done(it) if it.answers.len() <= actor.cast.stored || actor.has_calls_of_turn() => {
+                self.commit(actor, it);
+            }
+            Ran::Done(it) => self.keep(actor, it.answers.len(), Ran::Done(it)),
+            Ran::Failed(failure) if actor.cast.stored > 0 => self.fail(actor, failure),
+            // The time for which other nodes may try to decode it begins with a stored attempt.
+            Ran::Failed(Failure { end: AttemptEnd::NotStarted { .. }, .. }) => {
+                self.give_up_calls(actor);
+            }
+            Ran::Failed(_) => self.keep(actor, 1, ran),
+            Ran::Split(messages) => actor.known.alone = messages,
+            Ran::Unfit { symptom, error } => self.misfit(actor, symptom, error),
+            Ran::CutOff => self.abort(actor, "aborted because its node's lease expired"),
+        }
+    }
+
+    /// Keeps the end of a turn of `len` messages until its calls are stored.
+    fn keep(&mut self, actor: &mut Actor, len: usize, ran: Ran) {
+        let messages = actor.cast.messages[..len].iter().map(|job| job.spec.id).collect();
+        actor.kept = Some(Kept {
+            basis: (actor.known.state.version, actor.known.timers.clone()),
+            messages,
+            ran,
+        });
+        self.give_up_calls(actor);
+    }
+
+    /// Stores the calls of the turn, which is then read again.
+    pub(super) fn give_up_calls(&mut self, actor: &mut Actor) {
+        if actor.has_calls_of_turn() {
+            self.store_mailbox(actor);
+        }
+        (actor.view, actor.known.is_clear) = (None, false);
+    }
+
+    fn abort(&mut self, actor: &mut Actor, error: &str) {
+        match actor.leader.as_ref().map(|it| it.job.spec.cut_off(error.into(), LAPSE_PAUSE)) {
+            Some(disposition) => self.finish(actor, disposition, Run::default(), None),
+            None => self.give_up_calls(actor),
+        }
+    }
+
+    // Successes.
+
+    fn commit(&mut self, actor: &mut Actor, outcome: Outcome) {
+        let (Outcome { answers, record, timers, mut jobs, signals }, known) =
+            (outcome, &actor.known);
+        jobs.retain(|job| !job.spec.is_timer() || timers.has(job.spec.id));
+        jobs.iter_mut().for_each(|job| job.affinity = self.place(&job.spec, &job.affinity));
+        let state = known.state.with(record, self.rng.i64(..));
+        let mut turn = CloseTurn {
+            state: (state.version != known.state.version).then_some(state),
+            unread: actor.view.is_none().then_some(known.timers.len()),
+            voids: known.timers.iter().copied().filter(|job| !timers.has(*job)).collect(),
+            jobs,
+            signals,
+            ..CloseTurn::new(actor.key.clone(), known.state.version)
+        };
+        actor.cast.messages.truncate(answers.len());
+        for (nth, (job, answer)) in actor.cast.messages.iter().zip(answers).enumerate() {
+            match nth {
+                _ if nth >= actor.cast.stored => turn.calls.push((job.spec.clone(), answer)),
+                0 => turn.leader = Some((job.claim(), answer)),
+                _ => turn.followers.push((job.spec.id, answer)),
+            }
+        }
+        self.close(actor, turn);
+    }
+
+    /// Replaces a due timer by its message. The jobs of void timers are deleted instead.
+    pub(super) fn fire(&mut self, actor: &mut Actor, timer: &JobSpec, late: Duration) {
+        let known = &actor.known;
+        let mut turn = CloseTurn::new(actor.key.clone(), known.state.version);
+        let (id, enqueued_ms) = (message_of_timer(timer.id), self.unix_ms);
+        let mut message =
+            JobSpec { id, due: Due::AtOnce, origin: fired_origin(), enqueued_ms, ..timer.clone() };
+        message.terms.serial = Some(actor.key.key.clone());
+        let affinity = self.place(&message, &self.owner.node);
+        match known.state.record.as_deref().map(serde_json::from_str::<Record>).transpose() {
+            Ok(Some(mut record)) if record.timers.has(timer.id) => {
+                turn.jobs.extend(record.timers.fire(&message, late, &affinity));
+                turn.state = Some(known.state.with(Some(record.to_json()), self.rng.i64(..)));
+            }
+            Ok(record) => {
+                let timers = record.map(|it| it.timers).unwrap_or_default();
+                let others = known
+                    .timers
+                    .iter()
+                    .copied()
+                    .filter(|job| *job != timer.id && !timers.has(*job));
+                turn.voids = others.chain([timer.id]).collect();
+            }
+            // A later version has written the record, and leaves no void timers.
+            Err(_) => {}
+        }
+        let message = NewJob { spec: message.into(), affinity, claim: false, start: false };
+        turn.fires = turn.voids.is_empty().then_some((timer.id, message));
+        actor.cast.messages.clear();
+        self.close(actor, turn);
+    }
+
+    fn close(&mut self, actor: &mut Actor, turn: CloseTurn) {
+        let units = turn.units();
+        actor.phase = Phase::Writing;
+        self.closes.push(&actor.key, Arc::new(turn), units);
+    }
+
+    pub(super) fn closed(
+        &mut self,
+        actor: &mut Actor,
+        turn: &CloseTurn,
+        response: StoreResult<Closed>,
+    ) {
+        actor.phase = Phase::Ready;
+        let error = match response {
+            Ok(Closed::Done { has_more, undelivered }) => {
+                let signals =
+                    undelivered.into_iter().filter_map(|at| turn.signals.get(at).cloned());
+                self.effects.extend(
+                    signals.map(|it| Effect::Event(Event::Undelivered(turn.key.clone(), it))),
+                );
+                return self.committed(actor, turn, has_more);
+            }
+            Ok(Closed::Declined) => {
+                turn.calls.iter().for_each(|(job, _)| self.set_clearance(job, None));
+                return self.give_up_calls(actor);
+            }
+            Ok(Closed::Conflict)
+                if actor.cast.messages.iter().any(|it| it.spec.terms.at_most_once) =>
+            {
+                return self.abort(actor, "the actor's state was changed while the message ran");
+            }
+            Ok(Closed::Conflict) => return self.start_over(actor),
+            Ok(Closed::Full(job)) => format!("job {job} has {UNREAD_SIGNALS_MAX} unread signals"),
+            Err(error) => error.to_string(),
+        };
+        let end = AttemptEnd::Retry { error: format!("failed to commit: {error}"), after: None };
+        match actor.cast.messages.len() {
+            0 => self.start_over(actor),
+            1 => self.ran(actor, Ran::Failed(end.into())),
+            len => self.ran(actor, Ran::Split(len)),
+        }
+    }
+
+    fn committed(&mut self, actor: &mut Actor, turn: &CloseTurn, has_more: bool) {
+        let known = &mut actor.known;
+        turn.state.iter().for_each(|state| known.state.clone_from(state));
+        known.timers.retain(|job| !turn.voids.contains(job));
+        for NewJob { spec, affinity, .. } in &turn.jobs {
+            if spec.is_timer() {
+                known.timers.insert(0, spec.id);
+            }
+            self.announce(spec, affinity.clone());
+        }
+        actor.conflicts = 0;
+        let Some(first) = actor.cast.messages.first().cloned() else {
+            // A timer has fired, and may have taken the leader's place.
+            return actor.stir(Stirred::Surely);
+        };
+        known.alone = known.alone.saturating_sub(1);
+        known.is_clear = !has_more && actor.stirred == Stirred::No;
+        self.answer(actor, turn);
+        self.free_place(actor);
+        self.end_turn(actor);
+        match has_more.then(|| self.host_of(&first.spec)) {
+            // Calls go to the owner, and would all have to be stored while the actor is busy here.
+            Some(Some(owner)) if owner != self.owner.node && actor.mailbox.is_empty() => {
+                self.effects.push_back(Effect::Send(
+                    owner,
+                    Frame::Stored(turn.key.tenant.clone(), turn.key.key.clone()),
+                ));
+                self.intake.expect(self.now, MESSAGE_WAIT);
+            }
+            Some(_) => actor.stir(Stirred::Hinted),
+            None => {}
+        }
+    }
+
+    /// Reports the messages of a committed turn, and answers its callers.
+    fn answer(&mut self, actor: &mut Actor, turn: &CloseTurn) {
+        let has_callers = actor.has_calls_of_turn();
+        let answers =
+            turn.leader.iter().map(|it| &it.1).chain(turn.followers.iter().map(|it| &it.1));
+        let answers = answers.chain(turn.calls.iter().map(|it| &it.1));
+        for (nth, (job, answer)) in actor.cast.messages.drain(..).zip(answers).enumerate() {
+            let is_call = nth >= actor.cast.stored;
+            if is_call {
+                self.set_clearance(&job.spec, Some(true));
+                self.effects.push_back(Effect::Event(Event::Accepted(job.spec.clone())));
+            }
+            if is_call || nth > 0 {
+                self.effects.push_back(Effect::Event(Event::Began(job.clone())));
+            }
+            let (disposition, is_answered) =
+                (Disposition::Succeeded(answer.result.clone()), is_call && has_callers);
+            self.effects.push_back(Effect::Event(Event::Ended {
+                job,
+                disposition,
+                ran: answer.ran,
+                is_answered,
+            }));
+            if let Some(call) = actor.mailbox.pop_front_if(|_| is_answered) {
+                self.reply(call, Reply::Done(answer.result.clone()));
+            }
+        }
+    }
+
+    /// Notifies the messages and jobs that may wait for the leader's place under a mesh-wide limit.
+    fn free_place(&mut self, actor: &Actor) {
+        if let Some(leader) = actor.leader.as_ref().filter(|it| it.job.permit != Permit::None) {
+            self.leave_to_claims();
+            self.effects.push_back(Effect::Nudge(
+                self.owner.node.clone(),
+                Nudge::now(leader.job.spec.priority),
+            ));
+        }
+    }
+
+    // Failures.
+
+    fn fail(&mut self, actor: &mut Actor, Failure { end, ran, log }: Failure) {
+        let job = actor.cast.messages[0].clone();
+        let heir =
+            self.successor(&job.spec).filter(|_| matches!(end, AttemptEnd::NotStarted { .. }));
+        let policy = self.config.policies.get(&job.spec.handler).copied().unwrap_or_default();
+        let disposition = if actor.is_cancelled() {
+            Disposition::Cancelled
+        } else {
+            job.disposition(policy, end)
+        };
+        self.finish(actor, disposition, Run { ahead_ms: 0, ran_ms: Run::millis(ran), log }, heir);
+    }
+
+    /// Returns the next node to try a message. It is pinned only for the sake of the cached state.
+    pub(super) fn successor(&self, job: &JobSpec) -> Option<NodeId> {
+        self.mesh.router.peers().successor(&JobSpec { pinned: false, ..job.clone() }).cloned()
+    }
+
+    /// Ends the leader's attempt without a result. `heir` is the node that should run it next.
+    pub(super) fn finish(
+        &mut self,
+        actor: &mut Actor,
+        disposition: Disposition,
+        run: Run,
+        heir: Option<NodeId>,
+    ) {
+        let Some(leader) = &actor.leader else { return };
+        let ended = Ended { claim: leader.job.claim(), disposition };
+        actor.phase = Phase::Writing;
+        self.ends.push(&actor.key, Ending { ended, run, heir, is_replaced: false }, 16);
+    }
+
+    pub(super) fn finished(
+        &mut self,
+        actor: &mut Actor,
+        mut ending: Ending,
+        is_recorded: &StoreResult<bool>,
+    ) {
+        if let (Err(error), false) = (is_recorded, ending.is_replaced) {
+            replace_text(&mut ending.ended.disposition, &error.to_string());
+            (ending.run.log, ending.is_replaced) = (None, true);
+            return self.ends.push(&actor.key, ending, 1);
+        }
+        let Some(job) = actor.leader.as_ref().map(|leader| leader.job.clone()) else { return };
+        let Ending { ended: Ended { disposition, .. }, run, heir, .. } = ending;
+        self.free_place(actor);
+        self.end_turn(actor);
+        (actor.known.is_clear, actor.conflicts) = (false, 0);
+        match disposition.delay() {
+            // The audits end an attempt whose end the store refuses.
+            _ if is_recorded.is_err() => {}
+            Some(delay) => {
+                let ms = u64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+                let retry = JobSpec { due: Due::After { ms }, ..JobSpec::clone(&job.spec) };
+                self.announce(&retry, heir.unwrap_or_else(|| self.owner.node.clone()));
+            }
+            None => actor.stir(Stirred::Hinted),
+        }
+        if *is_recorded == Ok(true) {
+            let ran = Duration::from_millis(run.ran_ms.into());
+            self.effects.push_back(Effect::Event(Event::Ended {
+                job,
+                disposition,
+                ran,
+                is_answered: false,
+            }));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The inputs and effects of a host.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::durable::frame::{Frame, Reply};
+use crate::durable::turn::{Ran, Task};
+use crate::id::{Generation, NodeId};
+use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
+use crate::jobs::nudge::Nudge;
+use crate::jobs::tidings::Tidings;
+use crate::store::actors::{CloseTurns, Closed, OpenTurns, Opened};
+use crate::store::affinity::{Claimed, Route, Routed};
+use crate::store::mailbox::PostSignal;
+use crate::store::turns::StateKey;
+use crate::store::{
+    ClaimDue, Finish, Insert, Inserted, NextDue, Release, Start, StoreError, StoreResult, Upcoming,
+};
+
+/// What a host is told.
+#[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "inputs are not queued")]
+pub enum Input {
+    /// A caller on this node awaits the result of a job. It gets one [`Effect::Reply`].
+    Call {
+        /// Identifies the caller.
+        caller: u64,
+        /// The job.
+        job: JobSpec,
+    },
+    /// Another node has sent a frame.
+    Frame(NodeId, Frame),
+    /// Frames to or from this node may have been lost.
+    LinkLost(NodeId),
+    /// The dispatcher has news.
+    Tidings(Tidings),
+    /// The store has responded.
+    Response(Response),
+    /// The task with this number has ended.
+    Ran(u64, Ran),
+    /// This node holds a claim on a message or a timer.
+    Claimed(ClaimedJob),
+    /// The running jobs of these claims are cancelled.
+    Cancelled(Vec<Claim>),
+    /// The wall-clock time, in milliseconds since the Unix epoch.
+    Time(u64),
+    /// The node has a lease of this generation.
+    Generation(Generation),
+    /// The lease has ended. No turn runs before the next generation.
+    CancelAll,
+    /// The node is draining. It finishes the messages that it has, and then emits [`Effect::Idle`].
+    Close,
+}
+
+/// A request to the store. Each gets the [`Response`] of the same name.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "each has the name of its request")]
+pub enum Request {
+    Open(OpenTurns),
+    Close(CloseTurns),
+    Start(Start),
+    Finish(Finish),
+    Release(Release),
+    /// Several are in flight, so each has a number.
+    Insert(u64, Insert),
+    Claim(ClaimDue),
+    Look(NextDue),
+    Route(Route),
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "each has the name of its request")]
+pub enum Response {
+    Open(StoreResult<Vec<Opened>>),
+    Close(StoreResult<Vec<Closed>>),
+    Start(StoreResult<Vec<bool>>),
+    Finish(StoreResult<Vec<bool>>),
+    Release(StoreResult<usize>),
+    Insert(u64, StoreResult<Vec<Inserted>>),
+    Claim(StoreResult<Claimed>),
+    Look(StoreResult<Upcoming>),
+    Route(StoreResult<Routed>),
+}
+
+impl Response {
+    /// Returns the error if the request has failed.
+    pub fn error(&self) -> Option<&StoreError> {
+        match self {
+            Self::Open(it) => it.as_ref().err(),
+            Self::Close(it) => it.as_ref().err(),
+            Self::Start(it) | Self::Finish(it) => it.as_ref().err(),
+            Self::Release(it) => it.as_ref().err(),
+            Self::Insert(_, it) => it.as_ref().err(),
+            Self::Claim(it) => it.as_ref().err(),
+            Self::Look(it) => it.as_ref().err(),
+            Self::Route(it) => it.as_ref().err(),
+        }
+    }
+}
+
+/// What a host asks for.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Send a request to the store.
+    Store(Request),
+    /// Run a [turn](crate::durable::Turn), and answer with [`Input::Ran`].
+    Run(Task),
+    /// Notify the first message of the task with this number that it is cancelled.
+    Cancel(u64),
+    /// Drop the task with this number. It needs no answer.
+    Abort(u64),
+    /// Decode a record, and send `peer` a [`Frame::Inspected`].
+    Inspect {
+        /// The node that asks.
+        peer: NodeId,
+        /// Identifies its question.
+        question: u64,
+        /// The name of a type that this node hosts.
+        actor: Arc<str>,
+        /// The record.
+        record: Arc<str>,
+    },
+    /// Send a frame to another node.
+    Send(NodeId, Frame),
+    /// Let the dispatcher nudge a node, which may be this one.
+    Nudge(NodeId, Nudge),
+    /// Answer a caller on this node.
+    Reply(u64, Reply),
+    /// Count or log something.
+    Event(Event),
+    /// The host is closed and has nothing left to do.
+    Idle,
+}
+
+/// What a host reports to people and to the callers that await stored messages.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A call has become a job in the store.
+    Accepted(Arc<JobSpec>),
+    /// An attempt has begun. For a message without a claim, this is reported only after its commit.
+    Began(Arc<ClaimedJob>),
+    /// The end of an attempt is committed.
+    Ended {
+        /// The attempt.
+        job: Arc<ClaimedJob>,
+        /// What has become of the message.
+        disposition: Disposition,
+        /// How long its handler ran.
+        ran: Duration,
+        /// Whether its caller gets the result as a [`Reply`].
+        is_answered: bool,
+    },
+    /// An actor's state was read from the store.
+    Loaded(StateKey),
+    /// Neither this node nor a peer can read an actor's state.
+    Unreadable(StateKey),
+    /// The receiver of an actor's signal is unknown or has finished.
+    Undelivered(StateKey, PostSignal),
+}

@@ -1,0 +1,117 @@
+//! Leaves an actor to a node whose code fits its state, as during a rolling deployment.
+//!
+//! | the state | a peer can read all of it | no peer can |
+//! |---|---|---|
+//! | has unknown fields | The messages go to that peer. | They run here, and the fields are shelved. |
+//! | cannot be read | The messages go to that peer. | They wait in the store, and visit each node in turn. |
+
+use std::time::Duration;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::Host;
+use super::actor::{Actor, Call, Phase};
+use super::effect::{Effect, Event};
+use crate::durable::frame::Frame;
+use crate::durable::limits::{HOPS_MAX, READERS_ASKED_MAX};
+use crate::durable::record::UNREADABLE;
+use crate::id::NodeId;
+use crate::job::{Disposition, JobSpec, cut};
+use crate::queue::{HandlerQueue, queue_name};
+use crate::store::Run;
+use crate::store::limits::UNREADABLE_STATE_DELAY;
+use crate::store::turns::StateKey;
+
+/// Only peers that can run the message are asked, so its handler and queue are part of the question.
+fn question(symptom: u64, job: &JobSpec) -> u64 {
+    let kind = format!("{} {}", job.handler, queue_name(job.terms.queue.as_ref()));
+    xxh3_64_with_seed(kind.as_bytes(), symptom)
+}
+
+impl Host {
+    /// Returns the peer that can run `job` on a state with this symptom, if any. Returns `None` if the
+    /// peers have not been asked.
+    pub(super) fn reader(
+        &self,
+        key: &StateKey,
+        symptom: u64,
+        job: &JobSpec,
+    ) -> Option<Option<NodeId>> {
+        if self.peers_for(job).next().is_none() {
+            return Some(None);
+        }
+        let readers = self.readers.of(self.now, question(symptom, job))?;
+        let is_able = |node: &NodeId| readers.contains(node) && self.is_linked(node);
+        Some(self.mesh.router.ring().owner_among(&key.key, is_able).cloned())
+    }
+
+    fn peers_for(&self, job: &JobSpec) -> impl Iterator<Item = &NodeId> {
+        self.mesh.router.peers().serving(HandlerQueue::of(job)).filter(|node| self.is_linked(node))
+    }
+
+    pub(super) fn misfit(&mut self, actor: &mut Actor, symptom: u64, error: Option<String>) {
+        let (job, address) = (actor.cast.messages[0].spec.clone(), actor.key.key.clone());
+        actor.known.symptom = Some(symptom);
+        let Some(reader) = self.reader(&actor.key, symptom, &job) else {
+            return self.ask_peers(actor, symptom, &job);
+        };
+        match (reader, error, actor.leader.is_some()) {
+            (None, None, _) => {}
+            (None, Some(_), false) => self.give_up_calls(actor),
+            (None, Some(error), true) => {
+                let error = cut(format!("the state of `{address}` {UNREADABLE}: {error}"));
+                let waits = Disposition::GivenUp { delay: UNREADABLE_STATE_DELAY, error };
+                self.effects.push_back(Effect::Event(Event::Unreadable(actor.key.clone())));
+                self.finish(actor, waits, Run::default(), self.successor(&job));
+            }
+            (Some(reader), _, true) => {
+                let error =
+                    format!("left to node {reader}, whose code fits the state of `{address}`");
+                self.pass_calls(actor, &reader);
+                self.finish(
+                    actor,
+                    Disposition::GivenUp { delay: Duration::ZERO, error },
+                    Run::default(),
+                    Some(reader),
+                );
+            }
+            (Some(reader), _, false) => {
+                self.end_turn(actor);
+                self.pass_calls(actor, &reader);
+            }
+        }
+    }
+
+    fn pass_calls(&mut self, actor: &mut Actor, reader: &NodeId) {
+        let peers = self.mesh.router.peers();
+        let may_pass =
+            |call: &Call| call.hops < HOPS_MAX && peers.runs(reader, &HandlerQueue::of(&call.job));
+        if !actor.is_storing && actor.mailbox.iter().all(may_pass) {
+            actor.mailbox.drain(..).for_each(|call| self.relay(call, reader.clone()));
+        }
+        self.store_mailbox(actor);
+    }
+
+    fn ask_peers(&mut self, actor: &mut Actor, symptom: u64, job: &JobSpec) {
+        let mut peers: Vec<_> = self.peers_for(job).cloned().collect();
+        self.rng.shuffle(&mut peers);
+        peers.truncate(READERS_ASKED_MAX);
+        let (question, record) =
+            (question(symptom, job), actor.known.state.record.clone().unwrap_or_default());
+        actor.phase = Phase::Asking;
+        if self.readers.ask(self.now, question, &actor.key, &peers) {
+            let frame = Frame::Inspect { question, actor: actor.kind.clone(), record };
+            self.effects.extend(peers.into_iter().map(|peer| Effect::Send(peer, frame.clone())));
+        }
+    }
+
+    pub(super) fn resume_settled(&mut self) {
+        let waiting = self.readers.take_settled(self.now);
+        self.resume(&waiting);
+    }
+
+    /// Runs the turns again that have waited for the peers.
+    pub(super) fn resume(&mut self, waiting: &[StateKey]) {
+        waiting.iter().for_each(|key| self.with(key, |_, actor| actor.phase = Phase::Ready));
+    }
+}

@@ -1,0 +1,330 @@
+//! Takes an actor from its seat to a running task.
+//!
+//! A call to an actor whose last turn left nothing in the store runs on the cached state, and its commit
+//! checks that guess. Every other turn begins with a read, which also confirms the claim on its leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Host;
+use super::actor::{Actor, Cast, Phase, Stirred, View};
+use super::effect::{Effect, Event, Request};
+use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
+use crate::durable::turn::{Ran, Task};
+use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
+use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
+use crate::store::actors::{Next, OpenTurn, Opened};
+use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
+use crate::store::turns::{StateKey, may_follow};
+use crate::store::{Release, StoreResult};
+
+/// Lets 128 reads share a request, whose response can have a state for each.
+const READ_UNITS: usize = BATCH_UNITS_MAX / 128;
+
+impl Host {
+    /// Lets an actor take steps until it has to wait. One with nothing to do returns to the cache.
+    pub(super) fn step(&mut self, key: StateKey) {
+        let Some(mut actor) = self.busy.remove(&key) else { return };
+        while actor.phase == Phase::Ready && !actor.is_storing {
+            self.review(&mut actor);
+            if actor.first().is_none() && actor.arrived.is_none() && actor.stirred == Stirred::No {
+                self.leave_seat(&mut actor);
+                let bytes = actor.known.state.record.as_deref().map_or(0, str::len);
+                return self.idle.put(self.now, key, actor.known, bytes);
+            }
+            self.proceed(&mut actor);
+        }
+        self.busy.insert(key, actor);
+    }
+
+    /// Drops the claims, hints and reads that the actor will not act on.
+    fn review(&mut self, actor: &mut Actor) {
+        if !self.is_leased {
+            (actor.leader, actor.arrived, actor.stirred) = (None, None, Stirred::No);
+        }
+        loop {
+            if let Some(job) = actor.arrived.take_if(|_| actor.leader.is_none()) {
+                (actor.leader, actor.view) = (Some(job.into()), None);
+            }
+            let Some(leader) = actor.leader.take_if(|it| self.is_closed && !it.is_started) else {
+                break;
+            };
+            let release = Release { owner: self.owner.clone(), claims: vec![leader.job.claim()] };
+            self.effects.push_back(Effect::Store(Request::Release(release)));
+            (actor.view, actor.known.is_clear) = (None, false);
+            actor.mailbox.iter_mut().for_each(|call| call.is_new = false);
+        }
+        if actor.leader.is_some() {
+            return;
+        }
+        let first = actor.mailbox.front().filter(|call| self.clearance(&call.job).is_some());
+        actor.view.take_if(|view| first.is_none_or(|call| call.number >= view.calls_below));
+        if actor.mailbox.is_empty() && actor.stirred == Stirred::Hinted {
+            let lane = self.seats.lane(&actor.key.tenant, &actor.kind, None);
+            let may_find =
+                self.may_claim(actor) || (self.is_open() && !actor.known.timers.is_empty());
+            if !may_find || !self.seats.is_quiet(&lane) {
+                actor.stirred = Stirred::No;
+                self.leave_to_claims();
+            }
+        }
+    }
+
+    fn proceed(&mut self, actor: &mut Actor) {
+        let clearance = actor.mailbox.front().and_then(|call| self.clearance(&call.job));
+        let must_store =
+            !self.is_leased || actor.conflicts >= CONFLICTS_MAX || clearance == Some(false);
+        // A leader that is ready goes first, or a stream of such calls could keep it waiting.
+        if actor.leader.is_none()
+            && actor.mailbox.front().is_some_and(|call| must_store || !call.is_new)
+        {
+            return self.store_mailbox(actor);
+        }
+        let lane = self.seats.lane(&actor.key.tenant, &actor.kind, actor.first().map(|job| &**job));
+        if actor.seat.as_ref() != Some(&lane) {
+            self.leave_seat(actor);
+            if !self.seats.request(self.now, &lane, &actor.key, actor.leader.is_some()) {
+                (actor.phase, actor.view) = (Phase::Queued(lane), None);
+                return;
+            }
+            actor.seat = Some(lane);
+        }
+        let needs_read = match &actor.leader {
+            Some(leader) => leader.job.spec.terms.serial.is_some(),
+            None => !actor.known.is_clear || clearance.is_none(),
+        };
+        match &actor.leader {
+            _ if needs_read && actor.view.is_none() => self.open(actor),
+            Some(leader) if !leader.is_started && leader.job.is_suspect => {
+                // The crash may have come from any message of its turn.
+                (actor.phase, actor.known.alone) = (Phase::Suspect, TURN_MESSAGES_MAX);
+                self.suspects.push_back((actor.key.clone(), self.now));
+            }
+            Some(leader) if !leader.is_started => self.start(actor),
+            _ => self.run(actor),
+        }
+    }
+
+    pub(super) fn leave_seat(&mut self, actor: &mut Actor) {
+        if let Phase::Queued(lane) = std::mem::take(&mut actor.phase) {
+            self.seats.withdraw(&lane, &actor.key);
+        }
+        if let Some(lane) = actor.seat.take() {
+            self.seats.leave(self.now, &lane);
+        }
+    }
+
+    /// Forgets everything about the actor's turn.
+    pub(super) fn end_turn(&mut self, actor: &mut Actor) {
+        self.leave_seat(actor);
+        let claim = actor.leader.take().map(|leader| leader.job.claim());
+        actor.arrived.take_if(|job| Some(job.claim()) == claim);
+        (actor.view, actor.kept, actor.cast) = (None, None, Cast::default());
+    }
+
+    /// Makes the actor read again, because the store was not as expected.
+    pub(super) fn start_over(&mut self, actor: &mut Actor) {
+        actor.stir(Stirred::Surely);
+        (actor.view, actor.conflicts) = (None, actor.conflicts.saturating_add(1));
+        actor.phase = if actor.conflicts > CONFLICTS_MAX { Phase::Resting } else { Phase::Ready };
+    }
+
+    // Reads.
+
+    /// Returns `true` if a request may start any message of the actor, before the node's limits have seen it.
+    pub(super) fn may_claim(&self, Actor { key, kind, .. }: &Actor) -> bool {
+        let mut limited = self.config.sharing.handlers.keys();
+        self.is_open()
+            && !self.seats.gates().has_limits_for(&key.tenant)
+            && limited.all(|handler| self.config.types.get(handler) != Some(kind))
+    }
+
+    fn open(&mut self, actor: &mut Actor) {
+        let mut calls = actor.mailbox.iter().take(TURN_MESSAGES_MAX).map(|call| &call.job);
+        let request = OpenTurn {
+            key: actor.key.clone(),
+            known: actor.known.state.version,
+            held: actor.leader.as_ref().map(|leader| leader.job.claim()),
+            may_claim: self.may_claim(actor),
+            followers: if actor.known.alone > 0 { 0 } else { TURN_MESSAGES_MAX - 1 },
+            probe: calls.find(|job| self.clearance(job).is_none()).cloned(),
+        };
+        (actor.phase, actor.stirred) = (Phase::Opening(self.number()), Stirred::No);
+        self.opens.push(&actor.key, request, READ_UNITS);
+    }
+
+    pub(super) fn opened(
+        &mut self,
+        actor: &mut Actor,
+        request: &OpenTurn,
+        response: StoreResult<Opened>,
+    ) {
+        let Phase::Opening(calls_below) = std::mem::take(&mut actor.phase) else { return };
+        let Ok(Opened { state, timers, next, followers, is_complete, is_restricted }) = response
+        else {
+            // The insert reports the error to the callers.
+            self.store_mailbox(actor);
+            if actor.leader.is_some() {
+                self.start_over(actor);
+            }
+            return;
+        };
+        if state.version != request.known {
+            self.effects.extend(
+                state.record.is_some().then(|| Effect::Event(Event::Loaded(actor.key.clone()))),
+            );
+            actor.known.state = state;
+        }
+        request.probe.iter().for_each(|job| self.set_clearance(job, Some(!is_restricted)));
+        actor.known.timers = timers;
+        actor.known.is_clear = next == Next::Nothing && actor.stirred == Stirred::No;
+        let calls_below = if is_complete { calls_below } else { 0 };
+        match next {
+            Next::Nothing => actor.leader = None,
+            Next::Held => {}
+            Next::Message(job) => {
+                let same = actor.arrived.take_if(|it| it.claim() == job.claim());
+                let permit = same.map_or(job.permit, |it| it.permit);
+                actor.leader = Some(ClaimedJob { permit, ..job }.into());
+            }
+            Next::Timer { spec, late } => return self.fire(actor, &spec, late),
+            Next::Blocked => {
+                self.end_turn(actor);
+                self.store_mailbox(actor);
+                return self.leave_to_claims();
+            }
+        }
+        actor.view = Some(View { followers, calls_below });
+    }
+
+    // Starts.
+
+    fn start(&mut self, actor: &mut Actor) {
+        if let Some(leader) = &actor.leader {
+            actor.phase = Phase::Writing;
+            self.starts.push(&actor.key, leader.job.claim(), 1);
+        }
+    }
+
+    /// Starts crash suspects one at a time, so that the next crash is charged to the right one.
+    pub(super) fn start_suspects(&mut self) {
+        let now = self.now;
+        while let Some((key, since)) = self.suspects.front().cloned() {
+            let last = self
+                .last_suspect
+                .as_ref()
+                .filter(|(last, at)| now < *at + SOLITUDE_MAX && *last != key);
+            let leader = last.and_then(|(key, _)| self.busy.get(key)?.leader.as_ref());
+            let is_taken =
+                leader.is_some_and(|it| it.job.is_suspect) && now < since + SOLITUDE_TOTAL_MAX;
+            if is_taken || now < since + SUSPECT_DELAY {
+                return;
+            }
+            self.suspects.pop_front();
+            self.with(&key, Self::start);
+            self.last_suspect = Some((key, now));
+        }
+    }
+
+    pub(super) fn started(&mut self, actor: &mut Actor, may_run: bool) {
+        match &mut actor.leader {
+            Some(leader) if may_run => (leader.is_started, actor.phase) = (true, Phase::Ready),
+            // The claim is gone, or an earlier copy of the request has started it.
+            _ => {
+                actor.leader = None;
+                self.start_over(actor);
+            }
+        }
+    }
+
+    // Tasks.
+
+    /// Chooses the messages of the actor's next turn.
+    fn cast(&self, actor: &Actor, first: &JobSpec) -> Cast {
+        let max =
+            if actor.known.alone > 0 || first.terms.at_most_once { 1 } else { TURN_MESSAGES_MAX };
+        let may_join = |job: &JobSpec, len: usize| {
+            len == 0
+                || (len < max
+                    && may_follow(first, job)
+                    && self.hosts(job)
+                    && self.seats.may_share(job))
+        };
+        let mut messages: Vec<_> = actor.leader.iter().map(|leader| leader.job.clone()).collect();
+        let mut calls_below = actor.view.as_ref().map_or(u64::MAX, |view| view.calls_below);
+        for job in actor.view.iter().flat_map(|view| &view.followers) {
+            if !may_join(job, messages.len()) {
+                calls_below = 0;
+                break;
+            }
+            let due_for = Duration::from_millis(self.unix_ms.saturating_sub(job.enqueued_ms));
+            messages.push(Arc::new(ClaimedJob { due_for, ..ClaimedJob::unclaimed(job.clone()) }));
+        }
+        let stored = messages.len();
+        for call in &actor.mailbox {
+            let is_next =
+                call.is_new && call.number < calls_below && self.clearance(&call.job) == Some(true);
+            let is_repeat = || messages.iter().any(|it| it.spec.id == call.job.id);
+            if !is_next || !may_join(&call.job, messages.len()) || is_repeat() {
+                break;
+            }
+            let due_for = self.now.saturating_since(call.since);
+            messages
+                .push(Arc::new(ClaimedJob { due_for, ..ClaimedJob::unclaimed(call.job.clone()) }));
+        }
+        Cast { messages, stored, first_call: actor.mailbox.front().map(|call| call.number) }
+    }
+
+    fn run(&mut self, actor: &mut Actor) {
+        let first = actor.first().expect("an actor without a message reads").clone();
+        actor.cast = self.cast(actor, &first);
+        if let Some(leader) = actor.leader.as_mut().filter(|it| !it.has_begun) {
+            leader.has_begun = true;
+            self.effects.push_back(Effect::Event(Event::Began(leader.job.clone())));
+        }
+        let (known, ids) = (&actor.known, actor.cast.messages.iter().map(|it| &it.spec.id));
+        if let Some(kept) = actor.kept.take()
+            && (kept.basis.0, &kept.basis.1) == (known.state.version, &known.timers)
+            && ids.take(kept.messages.len()).eq(&kept.messages)
+        {
+            return self.ran(actor, kept.ran);
+        }
+        if actor.is_cancelled() {
+            return self.ran(actor, Ran::Failed(AttemptEnd::Cancelled.into()));
+        }
+        if !self.hosts(&first) {
+            let name = self.config.types.get(&first.handler).map_or("NAME", |name| name);
+            let end = AttemptEnd::Permanent(format!(
+                "the job is a message to an actor, but has no address; set its serial key and its key to \
+                 `{name}/KEY`, or create it with DurableActor::message"
+            ));
+            return self.ran(actor, Ran::Failed(end.into()));
+        }
+        let task = Task {
+            number: self.number(),
+            owner: self.owner.clone(),
+            key: actor.key.clone(),
+            record: known.state.record.clone(),
+            timers: known.timers.clone(),
+            messages: actor.cast.messages.clone(),
+            tolerates: known
+                .symptom
+                .filter(|it| self.reader(&actor.key, *it, &first) == Some(None)),
+        };
+        actor.phase = Phase::Running(task.number);
+        self.tasks.insert(task.number, actor.key.clone());
+        self.effects.push_back(Effect::Run(task));
+    }
+
+    pub(super) fn cancel(&mut self, claims: &[Claim]) {
+        for actor in self.busy.values_mut() {
+            let Some(claim) = actor.claims().find(|claim| claims.contains(claim)) else { continue };
+            actor.cancelled = Some(claim);
+            if let Phase::Running(task) = actor.phase
+                && actor.cast.messages[0].spec.id == claim.job
+            {
+                self.effects.push_back(Effect::Cancel(task));
+            }
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Claims the stored messages and timers whose actors the host has not been told.
+//!
+//! It polls, follows affinity and shares mesh-wide limits by the same rules as the dispatcher does for jobs.
+//! Its claims skip every other handler, so no backlog of jobs is in their way.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::limits::{BUSY_CLAIMS_FOR, IDLE_CLAIM_PAUSE, MESSAGE_WAIT};
+use crate::fair::{AtLimit, Tenants};
+use crate::id::{HandlerName, NodeId, Owner};
+use crate::job::ClaimedJob;
+use crate::jobs::deque::affinity::Affinity;
+use crate::jobs::deque::places::Places;
+use crate::jobs::nudge::{Notice, Nudge};
+use crate::jobs::polling::{Fill, News, PollConfig, Poller};
+use crate::jobs::tidings::Mesh;
+use crate::limits::RIVAL_CHECK;
+use crate::store::affinity::{Claimed, Rival, Route, Routed};
+use crate::store::{ClaimDue, Upcoming};
+use crate::time::Instant;
+
+/// What the intake needs done, besides a claim.
+#[derive(Debug)]
+pub(super) enum Errand {
+    Look,
+    Route(Route),
+    Nudge(NodeId, Nudge),
+}
+
+#[derive(Debug)]
+pub(super) struct Intake {
+    /// The handlers of ordinary jobs.
+    others: BTreeSet<HandlerName>,
+    weights: Arc<Tenants>,
+    poller: Poller,
+    affinity: Affinity,
+    places: Places,
+    /// The size and the cause of the claim in flight.
+    claim: Option<(usize, News)>,
+    /// What the last claim skipped for lack of seats.
+    skipped: Option<AtLimit>,
+    busy_until: Instant,
+    paused_until: Option<Instant>,
+    pub(super) errands: Vec<Errand>,
+}
+
+impl Intake {
+    pub(super) fn new(
+        node: &NodeId,
+        others: BTreeSet<HandlerName>,
+        weights: Arc<Tenants>,
+        (polling, affinity_wait): (PollConfig, Duration),
+    ) -> Self {
+        let wait = if affinity_wait.is_zero() {
+            affinity_wait
+        } else {
+            affinity_wait.saturating_add(MESSAGE_WAIT)
+        };
+        Self {
+            others,
+            weights,
+            poller: Poller::new(node, polling),
+            affinity: Affinity::new(wait),
+            places: Places::default(),
+            claim: None,
+            skipped: None,
+            busy_until: Instant::ZERO,
+            paused_until: None,
+            errands: Vec::new(),
+        }
+    }
+
+    /// Notes that the store has a message or a timer, or will have one.
+    pub(super) fn expect(&mut self, now: Instant, due_in: Duration) {
+        self.paused_until.take_if(|_| due_in.is_zero());
+        self.poller.reported(now, Nudge { due_in, ..Nudge::WAKE });
+    }
+
+    /// Takes a nudge, which may be about any job.
+    pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, mesh: &Mesh) {
+        match nudge {
+            Nudge::WAKE => self.poller.nudged(now, nudge, &mesh.roles),
+            Nudge { due_in: Duration::ZERO, .. } => _ = self.poller.changed(None),
+            delayed => self.poller.reported(now, delayed),
+        }
+    }
+
+    pub(super) fn notice(&mut self, now: Instant, notice: Notice, mesh: &Mesh) {
+        self.poller.notice(now, notice, &mesh.roles);
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.poller.restart();
+    }
+
+    pub(super) fn is_claiming(&self) -> bool {
+        self.claim.is_some()
+    }
+
+    /// Returns a claim for up to `max` messages, if one is due. It starts none of them.
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        (owner, mesh): (&Owner, &Mesh),
+        max: usize,
+        exclusions: impl Fn() -> AtLimit,
+    ) -> Option<ClaimDue> {
+        if self.poller.take_wake(now, &mesh.roles) {
+            self.errands
+                .extend(mesh.roles.group().iter().map(|it| Errand::Nudge(it.clone(), Nudge::WAKE)));
+        }
+        if self.claim.is_some() || self.paused_until.is_some() {
+            return None;
+        }
+        if self.skipped.take_if(|it| *it != exclusions()).is_some()
+            || (max > 0 && self.affinity.is_due(now))
+        {
+            self.poller.changed(None);
+        }
+        let news = self.poller.is_due(now, false, &mesh.roles).then(|| self.poller.take_news());
+        let Some(news) = news.filter(|_| max > 0) else {
+            news.into_iter().for_each(|news| self.poller.decline(now, news, &mesh.roles));
+            self.poller.wait(now, max > 0, &mesh.roles);
+            return None;
+        };
+        let mut except = exclusions();
+        self.skipped = (except != AtLimit::default()).then(|| except.clone());
+        except.handlers.extend(self.others.iter().cloned());
+        let has_rivals =
+            !except.handlers.is_empty() || mesh.roles.mesh_peers() > mesh.roles.group().len();
+        except.yields_except = has_rivals.then(|| self.places.overtaken(now));
+        except.reserve = self.affinity.reserve(&mesh.router, max);
+        (except.by_age, except.options) = (self.places.is_yielding(now), self.weights.clone());
+        self.claim = Some((max, news));
+        self.poller.begin_claim();
+        Some(ClaimDue { owner: owner.clone(), max, start: 0, except: Arc::new(except) })
+    }
+
+    /// Takes the response to the claim, and returns its jobs.
+    pub(super) fn claimed(
+        &mut self,
+        now: Instant,
+        response: Option<Claimed>,
+        mesh: &Mesh,
+    ) -> Vec<ClaimedJob> {
+        let Some(((max, news), Claimed { jobs, left, rivals })) = self.claim.take().zip(response)
+        else {
+            self.poller.failed(now);
+            return Vec::new();
+        };
+        if jobs.len() + left.len() + rivals.len() > 0 {
+            self.busy_until = now + BUSY_CLAIMS_FOR;
+        }
+        self.paused_until = (now >= self.busy_until).then(|| now + IDLE_CLAIM_PAUSE);
+        let (got, is_short) = (jobs.len(), jobs.len() < max);
+        let fill = if is_short { Fill::Short } else { Fill::Full };
+        if self.poller.claimed(now, news, (&jobs, fill), &mesh.roles)
+            && self.poller.look_after_claim(now)
+        {
+            self.errands.push(Errand::Look);
+        }
+        self.poller.wake_for_excluded(
+            now,
+            (news, got),
+            (self.skipped.is_some(), false),
+            &mesh.roles,
+        );
+        // A route would also take over the ordinary jobs of a busy owner.
+        let (owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
+        self.nudge(owners);
+        self.errands.extend(route.map(Errand::Route));
+        for (lane, Rival { priority, seq }) in rivals {
+            let me = self.others.contains(&lane.handler).then(|| mesh.router.peers().me());
+            let nodes = mesh.roles.delegates(now.as_micros()).map(|(node, _)| node).chain(me);
+            let serving = nodes.filter(|node| mesh.router.peers().runs(node, &lane));
+            let nodes: Routed = serving.map(|node| (node.clone(), priority)).collect();
+            self.expect(now, RIVAL_CHECK * u32::from(!nodes.is_empty()));
+            self.places.yielded(now, lane, seq, !nodes.is_empty());
+            self.nudge(nodes);
+        }
+        jobs
+    }
+
+    fn nudge(&mut self, nodes: Routed) {
+        self.errands
+            .extend(nodes.into_iter().map(|(node, it)| Errand::Nudge(node, Nudge::now(it))));
+    }
+
+    pub(super) fn looked(&mut self, now: Instant, upcoming: &Upcoming, mesh: &Mesh) {
+        self.poller.looked(now, upcoming, &mesh.roles);
+    }
+
+    pub(super) fn routed(&mut self, now: Instant, routed: Routed) {
+        self.affinity.routed(now, !routed.is_empty());
+        self.nudge(routed);
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, mesh: &Mesh) {
+        self.paused_until.take_if(|until| *until <= now);
+        self.affinity.handle_timeout(now);
+        if self.poller.handle_timeout(now, &mesh.roles) {
+            self.errands.push(Errand::Look);
+        }
+    }
+
+    pub(super) fn poll_timeout(&self, mesh: &Mesh) -> Option<Instant> {
+        let deadlines = [
+            self.paused_until,
+            self.affinity.poll_timeout(),
+            self.poller.poll_timeout(&mesh.roles),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,105 @@
+//! Batches one kind of store request for many actors.
+//!
+//! One batch is in flight, and the next one takes whatever has queued up meanwhile. An idle node therefore
+//! waits for nothing, and a busy one shares its commits.
+
+use std::collections::VecDeque;
+
+use crate::limits::RECORD_AGAIN;
+use crate::store::limits::BATCH_UNITS_MAX;
+use crate::store::turns::StateKey;
+use crate::store::{StoreError, StoreResult};
+use crate::time::Instant;
+
+#[derive(Debug)]
+struct Part<T> {
+    key: StateKey,
+    request: T,
+    units: usize,
+}
+
+/// The parts that wait for the store, at most one for each actor.
+#[derive(Debug)]
+pub(super) struct Outbox<T> {
+    waiting: VecDeque<Part<T>>,
+    in_flight: Option<Vec<Part<T>>>,
+    sent_at: Instant,
+    /// This many parts are sent alone, because the store has rejected their batch.
+    alone: usize,
+    paused_until: Option<Instant>,
+}
+
+impl<T> Default for Outbox<T> {
+    fn default() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            in_flight: None,
+            sent_at: Instant::ZERO,
+            alone: 0,
+            paused_until: None,
+        }
+    }
+}
+
+impl<T: Clone> Outbox<T> {
+    pub(super) fn push(&mut self, key: &StateKey, request: T, units: usize) {
+        self.waiting.push_back(Part { key: key.clone(), request, units });
+    }
+
+    /// Returns the next batch, if it may be sent now.
+    pub(super) fn take(&mut self, now: Instant) -> Option<Vec<T>> {
+        self.paused_until.take_if(|until| *until <= now);
+        if self.waiting.is_empty() || self.in_flight.is_some() || self.paused_until.is_some() {
+            return None;
+        }
+        let mut units = 0;
+        let fitting = self.waiting.iter().take_while(|part| {
+            units += part.units;
+            units <= BATCH_UNITS_MAX && self.alone == 0
+        });
+        let len = fitting.count().max(1);
+        (self.alone, self.sent_at) = (self.alone.saturating_sub(1), now);
+        let parts = self.in_flight.insert(self.waiting.drain(..len).collect());
+        Some(parts.iter().map(|part| part.request.clone()).collect())
+    }
+
+    /// Returns each part of the batch with its response. An error is returned only if it is that part's
+    /// own. After any other, the parts are sent again.
+    pub(super) fn answered<R>(
+        &mut self,
+        now: Instant,
+        response: StoreResult<Vec<R>>,
+    ) -> Vec<(StateKey, T, StoreResult<R>)> {
+        let parts = self.in_flight.take().unwrap_or_default();
+        let responses: Vec<_> = match response {
+            Ok(responses) => responses.into_iter().map(Ok).collect(),
+            Err(error @ StoreError::Unusable(_)) if parts.len() == 1 => vec![Err(error)],
+            Err(error) => {
+                match error {
+                    StoreError::Unusable(_) => self.alone = parts.len(),
+                    _ => self.paused_until = Some(now + RECORD_AGAIN),
+                }
+                parts.into_iter().rev().for_each(|part| self.waiting.push_front(part));
+                return Vec::new();
+            }
+        };
+        parts
+            .into_iter()
+            .zip(responses)
+            .map(|(it, response)| (it.key, it.request, response))
+            .collect()
+    }
+
+    /// Forgets all parts. The response to the batch in flight is still awaited, and then ignored.
+    pub(super) fn clear(&mut self) {
+        *self = Self { in_flight: self.in_flight.as_ref().map(|_| Vec::new()), ..Self::default() };
+    }
+
+    pub(super) fn in_flight_since(&self) -> Option<Instant> {
+        self.in_flight.as_ref().map(|_| self.sent_at)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.paused_until
+    }
+}

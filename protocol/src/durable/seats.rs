@@ -1,0 +1,206 @@
+//! Bounds the turns of a node, and applies its own limits to them.
+//!
+//! An actor needs a *seat* for each turn. A type and a tenant can each take only a part of the seats, and
+//! stored messages are fetched only while most of that part is free, so calls find room beside any backlog.
+//! The limits of tenants, handlers and queues count turns apart from jobs. Otherwise jobs that call an
+//! actor could use up a limit that the actor needs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::limits::{TENANT_TURNS_MAX, TURNS_MAX, TYPE_TURNS_MAX};
+use crate::fair::{AtLimit, Gates, Sharing};
+use crate::id::{HandlerName, Tenant};
+use crate::job::JobSpec;
+use crate::queue::HandlerQueue;
+use crate::store::turns::StateKey;
+use crate::time::Instant;
+
+/// The turns that wait for the same things.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    /// The tenant, and the name of the type.
+    kind: (Tenant, Arc<str>),
+    /// The handler and queue of the first message, if a limit applies to it.
+    limited: Option<HandlerQueue>,
+}
+
+#[derive(Debug)]
+pub(super) struct Seats {
+    sharing: Sharing,
+    gates: Gates,
+    taken: usize,
+    by_tenant: BTreeMap<Tenant, usize>,
+    by_kind: BTreeMap<(Tenant, Arc<str>), usize>,
+    /// The actors without a seat, each with whether it holds a claim.
+    waiting: BTreeMap<Lane, VecDeque<(StateKey, bool)>>,
+    /// The lane that got the last seat. Lanes take turns.
+    last: Option<Lane>,
+    /// Whether a seat or a token has become free since the lanes were last examined.
+    may_grant: bool,
+}
+
+fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, change: isize) {
+    match counts.get(key).unwrap_or(&0).saturating_add_signed(change) {
+        0 => counts.remove(key),
+        count => counts.insert(key.clone(), count),
+    };
+}
+
+impl Seats {
+    pub(super) fn new(sharing: Sharing) -> Self {
+        let (by_tenant, by_kind, waiting) = Default::default();
+        let gates = Gates::new(sharing.clone());
+        Self { sharing, gates, taken: 0, by_tenant, by_kind, waiting, last: None, may_grant: false }
+    }
+
+    pub(super) fn gates(&self) -> &Gates {
+        &self.gates
+    }
+
+    /// Returns the lane of a turn whose first message is `first`, or is not known yet.
+    pub(super) fn lane(&self, tenant: &Tenant, actor: &Arc<str>, first: Option<&JobSpec>) -> Lane {
+        let is_limited = |job: &&JobSpec| {
+            self.gates.has_limits(&job.handler)
+                || self.gates.has_limits_for(tenant)
+                || self.gates.is_capped(job.terms.queue.as_ref())
+        };
+        Lane {
+            kind: (tenant.clone(), actor.clone()),
+            limited: first.filter(is_limited).map(HandlerQueue::of),
+        }
+    }
+
+    /// Returns `true` if no limit counts `job` itself, so that it can share another message's seat.
+    pub(super) fn may_share(&self, job: &JobSpec) -> bool {
+        !self.gates.has_limits(&job.handler)
+            && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
+    }
+
+    /// Returns `true` if less than one in `parts` of the seats that the lane can have is taken.
+    fn is_below(&self, Lane { kind, .. }: &Lane, parts: usize) -> bool {
+        self.taken * parts < TURNS_MAX
+            && self.by_tenant.get(&kind.0).is_none_or(|taken| taken * parts < TENANT_TURNS_MAX)
+            && self.by_kind.get(kind).is_none_or(|taken| taken * parts < TYPE_TURNS_MAX)
+    }
+
+    /// Returns `true` if an actor may take its stored messages without waiting for a claim. Claims go on
+    /// beyond this mark, so that busy actors cannot keep out the others.
+    pub(super) fn is_quiet(&self, lane: &Lane) -> bool {
+        self.is_below(lane, 4)
+    }
+
+    fn is_open(&self, lane: &Lane) -> bool {
+        let admits = |HandlerQueue { handler, queue }: &HandlerQueue| {
+            self.gates.is_open(&lane.kind.0, handler) && self.gates.is_open_in(queue.as_ref())
+        };
+        self.is_below(lane, 1) && lane.limited.as_ref().is_none_or(admits)
+    }
+
+    /// Takes a seat and returns `true`, or else queues the actor for [`grant`](Self::grant).
+    pub(super) fn request(
+        &mut self,
+        now: Instant,
+        lane: &Lane,
+        key: &StateKey,
+        has_claim: bool,
+    ) -> bool {
+        let may_overtake = self.waiting.is_empty() || !self.may_grant;
+        let is_free = may_overtake && self.is_open(lane);
+        if is_free {
+            self.enter(now, lane);
+        } else {
+            self.waiting.entry(lane.clone()).or_default().push_back((key.clone(), has_claim));
+        }
+        is_free
+    }
+
+    /// Takes a queued actor out of its lane.
+    pub(super) fn withdraw(&mut self, lane: &Lane, key: &StateKey) {
+        let Some(waiting) = self.waiting.get_mut(lane) else { return };
+        waiting.iter().position(|(it, _)| it == key).map(|at| waiting.remove(at));
+        if waiting.is_empty() {
+            self.waiting.remove(lane);
+        }
+    }
+
+    /// Gives a seat to the next queued actor that can have one.
+    pub(super) fn grant(&mut self, now: Instant) -> Option<(StateKey, Lane)> {
+        if !std::mem::take(&mut self.may_grant) {
+            return None;
+        }
+        let later = self
+            .last
+            .iter()
+            .flat_map(|last| self.waiting.range(last..).filter(move |it| it.0 != last));
+        let (lane, waiting) = later.chain(&self.waiting).find(|(lane, _)| self.is_open(lane))?;
+        let (key, lane) = (waiting.front()?.0.clone(), lane.clone());
+        self.withdraw(&lane, &key);
+        self.enter(now, &lane);
+        (self.last, self.may_grant) = (Some(lane.clone()), true);
+        Some((key, lane))
+    }
+
+    fn enter(&mut self, now: Instant, lane: &Lane) {
+        self.count(lane, 1);
+        if let Some(HandlerQueue { handler, queue }) = &lane.limited {
+            self.gates.enter(now, &lane.kind.0, handler);
+            self.gates.enter_queue(now, queue.as_ref());
+        }
+    }
+
+    pub(super) fn leave(&mut self, now: Instant, lane: &Lane) {
+        self.count(lane, -1);
+        self.may_grant = true;
+        if let Some(HandlerQueue { handler, queue }) = &lane.limited {
+            self.gates.leave(now, &lane.kind.0, handler);
+            self.gates.leave_queue(now, queue.as_ref());
+            self.gates.take_moved();
+        }
+    }
+
+    fn count(&mut self, Lane { kind, .. }: &Lane, change: isize) {
+        self.taken = self.taken.saturating_add_signed(change);
+        count(&mut self.by_tenant, &kind.0, change);
+        count(&mut self.by_kind, kind, change);
+    }
+
+    /// Returns how many more seats claims may fill.
+    pub(super) fn room(&self) -> usize {
+        (TURNS_MAX * 3 / 4).saturating_sub(self.taken)
+    }
+
+    /// Returns what a claim has to skip. `types` has the name of the type of each handler.
+    pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> AtLimit {
+        let mut except = AtLimit::default();
+        let tenants = self.by_tenant.iter().filter(|(_, taken)| **taken * 2 >= TENANT_TURNS_MAX);
+        except.tenants.extend(tenants.map(|(tenant, _)| tenant.clone()));
+        for ((tenant, actor), _) in
+            self.by_kind.iter().filter(|(_, taken)| **taken * 2 >= TYPE_TURNS_MAX)
+        {
+            let handlers = types.iter().filter(|(_, of)| *of == actor);
+            except.kinds.extend(handlers.map(|(handler, _)| (tenant.clone(), handler.clone())));
+        }
+        for (Lane { kind: (tenant, _), limited }, waiting) in &self.waiting {
+            let limited =
+                limited.as_ref().filter(|_| waiting.iter().any(|(_, has_claim)| *has_claim));
+            match limited {
+                Some(it) if !self.gates.is_open_for(&it.handler) => {
+                    except.handlers.insert(it.handler.clone())
+                }
+                Some(it) if !self.gates.is_open_in(it.queue.as_ref()) => {
+                    except.queues.insert(it.queue.clone())
+                }
+                Some(_) => except.tenants.insert(tenant.clone()),
+                None => false,
+            };
+        }
+        except
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.gates.handle_timeout(now);
+        self.gates.take_moved();
+        self.may_grant = true;
+    }
+}

@@ -1,0 +1,109 @@
+//! Times the first lookups of the jobs that a client has just enqueued.
+//!
+//! Each handler has a delay for its first lookup. The delay shrinks a little if that lookup finds the
+//! outcome and grows by more if it does not, so it settles where about four of five succeed. A few more
+//! lookups follow closely, but only while they have recently helped. A slow job therefore costs one lookup
+//! here, after which it gets the [ordinary ones](super::early).
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use crate::id::JobId;
+use crate::limits::EARLY_LOOKUP_TICK;
+use crate::time::Instant;
+
+/// About what a node needs for an empty job.
+const FIRST_DELAY: Duration = Duration::from_millis(4);
+
+/// Timers resolve no less, and a lookup takes about as long.
+const DELAY_MIN: Duration = Duration::from_micros(500);
+
+/// With gaps that triple from a quarter of the delay, these cover a job that takes four times as long.
+const REPEATS_MAX: u32 = 3;
+
+/// After this many successes in a row, the delay is probably far too long.
+const STREAK: u32 = 8;
+
+/// What the recent jobs of a handler have shown.
+#[derive(Clone, Copy, Debug)]
+struct Estimate {
+    delay: Duration,
+    /// How many lookups may follow the first.
+    repeats: u32,
+    /// How many first lookups in a row have found their outcome.
+    streak: u32,
+}
+
+#[derive(Debug)]
+struct Paced {
+    handler: &'static str,
+    /// The estimate when the wait began. Updates start from it, so concurrent jobs do not compound.
+    began_with: Estimate,
+    misses: u32,
+    is_asked: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// The names are constants of the program, which bounds their number.
+    estimates: HashMap<&'static str, Estimate>,
+    jobs: HashMap<JobId, Paced>,
+    due: BTreeSet<(Instant, JobId)>,
+}
+
+impl Pace {
+    pub(super) fn add(&mut self, now: Instant, job: JobId, handler: &'static str) {
+        let first = Estimate { delay: FIRST_DELAY, repeats: 0, streak: 0 };
+        let began_with = *self.estimates.entry(handler).or_insert(first);
+        self.jobs.insert(job, Paced { handler, began_with, misses: 0, is_asked: false });
+        self.due.insert((now + began_with.delay, job));
+    }
+
+    /// Returns a job to look up now.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<JobId> {
+        self.next_deadline().filter(|at| *at <= now)?;
+        let (_, job) = self.due.pop_first()?;
+        self.jobs.entry(job).and_modify(|it| it.is_asked = true);
+        Some(job)
+    }
+
+    /// Returns those jobs of a lookup that have come from [`pop`](Self::pop).
+    pub(super) fn among(&self, asked: &[JobId]) -> Vec<JobId> {
+        asked
+            .iter()
+            .filter(|job| self.jobs.get(job).is_some_and(|it| it.is_asked))
+            .copied()
+            .collect()
+    }
+
+    /// Learns from a lookup. Returns `true` if the job needs the ordinary lookups from now on.
+    pub(super) fn looked_up(&mut self, now: Instant, job: JobId, has_ended: bool) -> bool {
+        let Some(paced) = self.jobs.get_mut(&job) else { return false };
+        let Estimate { delay, repeats, streak } = paced.began_with;
+        let gap = (delay / 4).max(DELAY_MIN) * 3_u32.pow(paced.misses);
+        if !has_ended && paced.misses < repeats && delay + gap < EARLY_LOOKUP_TICK {
+            (paced.misses, paced.is_asked) = (paced.misses + 1, false);
+            self.due.insert((now + gap, job));
+            return false;
+        }
+        let (delay, repeats, streak) = match (has_ended, paced.misses) {
+            (true, 0) if streak >= STREAK => (delay * 3 / 4, repeats + 1, streak),
+            (true, 0) => (delay * 15 / 16, repeats + 1, streak + 1),
+            (true, _) => (delay * 5 / 4, repeats + 1, 0),
+            (false, _) => (delay * 3 / 2, repeats / 2, 0),
+        };
+        let (delay, repeats) =
+            (delay.clamp(DELAY_MIN, EARLY_LOOKUP_TICK), repeats.min(REPEATS_MAX));
+        self.estimates.insert(paced.handler, Estimate { delay, repeats, streak });
+        self.jobs.remove(&job);
+        !has_ended
+    }
+
+    pub(super) fn retain(&mut self, is_awaited: impl Fn(&JobId) -> bool) {
+        self.jobs.retain(|job, _| is_awaited(job));
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.due.first().map(|(at, _)| *at)
+    }
+}

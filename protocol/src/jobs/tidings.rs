@@ -1,0 +1,44 @@
+//! What the dispatcher passes on to the host of durable actors, which claims and runs their messages itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::nudge::{Notice, Nudge};
+use super::roles::Roles;
+use crate::handlers::HandlerSet;
+use crate::id::NodeId;
+use crate::job::JobSpec;
+use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
+use crate::peers::Peers;
+use crate::router::Router;
+
+/// A node's view of the other members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mesh {
+    /// The ring, and the handlers of each member.
+    pub router: Arc<Router>,
+    /// The chores of each member.
+    pub roles: Roles,
+}
+
+impl Mesh {
+    /// Returns the view of a node that knows no other member.
+    pub fn alone(me: &NodeId, here: &HandlerSet) -> Self {
+        let peers = Peers::new(me.clone(), here.clone(), []);
+        let router = Arc::new(Router::new(Arc::new(HashRing::new(VIRTUAL_NODES)), Arc::new(peers)));
+        Self { router, roles: Roles::new(me.clone(), here, &BTreeMap::new()) }
+    }
+}
+
+/// An item of news for the host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tidings {
+    /// The members or the ring have changed.
+    Mesh(Mesh),
+    /// The store may have jobs for this node, of any handler.
+    Nudge(Nudge),
+    /// The store has sent a notification.
+    Notice(Notice),
+    /// This node has stored a due message, with this affinity.
+    Stored(Arc<JobSpec>, NodeId),
+}

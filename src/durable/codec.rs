@@ -1,0 +1,58 @@
+//! Decodes and encodes the state of an actor's type, and contains the panics of its code.
+
+use std::any::Any;
+use std::marker::PhantomData;
+
+use meshwork_actors::runtime::guard::{drop_guarded, guarded};
+use meshwork_protocol::durable::Codec;
+use meshwork_protocol::flow::json::check_options;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::actor::DurableActor;
+
+/// A state that caches can drop without a panic.
+struct Held<A>(Option<A>);
+
+impl<A> Drop for Held<A> {
+    fn drop(&mut self) {
+        drop_guarded(self.0.take());
+    }
+}
+
+pub(super) fn erase<A: DurableActor>(state: A) -> Box<dyn Any> {
+    Box::new(Held(Some(state)))
+}
+
+pub(crate) fn recover<A: DurableActor>(state: Option<Box<dyn Any>>) -> Option<A> {
+    state?.downcast_mut::<Held<A>>()?.0.take()
+}
+
+pub(crate) struct CodecOf<A>(pub(crate) PhantomData<fn() -> A>);
+
+impl<A: DurableActor> Codec for CodecOf<A> {
+    fn format(&self) -> u32 {
+        A::FORMAT
+    }
+
+    fn initial(&self) -> Result<Box<dyn Any>, String> {
+        guarded(A::default).map(erase)
+    }
+
+    fn decode(&self, format: u32, json: &str) -> Result<Box<dyn Any>, String> {
+        let decode = || match format == A::FORMAT {
+            true => serde_json::from_str::<A>(json).map_err(|error| error.to_string()),
+            false => A::upgrade(format, json).map_err(|error| error.to_string()),
+        };
+        guarded(decode)?.map(erase)
+    }
+
+    fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {
+        let state = state
+            .downcast_ref::<Held<A>>()
+            .and_then(|it| it.0.as_ref())
+            .ok_or("it has another type")?;
+        let encode =
+            || to_raw_value(state).and_then(|json| check_options(state, json.get()).map(|()| json));
+        guarded(encode)?.map_err(|error| error.to_string())
+    }
+}

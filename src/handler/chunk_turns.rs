@@ -1,0 +1,167 @@
+//! Runs the chunks of a batch handler whose jobs have a serial key, as [turns](meshwork_protocol::store::turns).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use meshwork_actors::jobs::attempt::attempted;
+use meshwork_actors::jobs::hooks::{Hooks, hooked};
+use meshwork_actors::jobs::runner::{Attempt, Handlers, Runner};
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::fair::Sharing;
+use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, JobSpec, RetryPolicy};
+use meshwork_protocol::jobs::executor::{ChunkRule, Seat};
+use meshwork_protocol::store::limits::CHUNK_JOBS_MAX;
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, StateKey, may_follow};
+use tokio::sync::watch;
+
+use crate::handler::steps::store::{StepStore, ask};
+
+/// What the turns of a node share.
+struct Turns {
+    /// The handlers inside their middleware.
+    handlers: Arc<Handlers>,
+    hooks: Hooks,
+    sharing: Sharing,
+    /// The latest followers of chunks that have failed, of which the store knows nothing.
+    failed: Mutex<VecDeque<JobId>>,
+}
+
+/// Returns `handlers`, with each batch handler of `rules` as the leader of turns.
+pub(crate) fn lead(
+    handlers: Arc<Handlers>,
+    rules: &BTreeMap<HandlerName, ChunkRule>,
+    hooks: Hooks,
+    sharing: Sharing,
+) -> Arc<Handlers> {
+    let mut all = Handlers::clone(&handlers);
+    let turns = Arc::new(Turns { handlers, hooks, sharing, failed: Mutex::default() });
+    for (name, rule) in rules {
+        let policy = turns.handlers[name].retry_policy();
+        all.insert(name.clone(), Arc::new(Leader { turns: turns.clone(), rule: *rule, policy }));
+    }
+    Arc::new(all)
+}
+
+struct Leader {
+    turns: Arc<Turns>,
+    rule: ChunkRule,
+    policy: RetryPolicy,
+}
+
+impl Runner for Leader {
+    fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd> {
+        let (turns, rule) = (self.turns.clone(), self.rule);
+        Box::pin(async move {
+            let store = attempt.extensions.get::<StepStore>();
+            let Some(StepStore::Node(store)) = store.as_deref() else {
+                unreachable!("a node runs it")
+            };
+            match StateKey::of(&attempt.job.spec) {
+                None => turns.attempt(attempt).await,
+                Some(key) => turns.chunk(store, &attempt, key, rule).await,
+            }
+        })
+    }
+
+    fn timeout(&self, _: &JobSpec) -> Option<Duration> {
+        None
+    }
+
+    fn retry_policy(&self) -> RetryPolicy {
+        self.policy
+    }
+
+    fn chunk_rule(&self) -> Option<ChunkRule> {
+        Some(self.rule)
+    }
+}
+
+impl Turns {
+    /// The leader's own attempt enforces its cancellation.
+    async fn attempt(&self, attempt: Attempt) -> AttemptEnd {
+        attempted(self.handlers.clone(), attempt, Duration::MAX).await
+    }
+
+    /// Runs the leader or one of its followers.
+    async fn run(
+        &self,
+        leader: &Attempt,
+        job: Arc<ClaimedJob>,
+        nth: usize,
+        len: usize,
+    ) -> AttemptEnd {
+        let seat = Some(Seat { chunk: leader.job.claim(), nth, len });
+        if Arc::ptr_eq(&job, &leader.job) {
+            return self.attempt(Attempt { seat, ..leader.clone() }).await;
+        }
+        let attempt = Attempt { job, seat, cancelled: watch::channel(false).1, ..leader.clone() };
+        hooked(&self.hooks, attempt.clone(), self.attempt(attempt)).await
+    }
+
+    /// A follower does not pass the dispatcher, which counts the jobs under a node's rates.
+    fn is_unmetered(&self, job: &JobSpec) -> bool {
+        let of_handler = self.sharing.handlers.get(&job.handler);
+        of_handler.is_none() && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
+    }
+
+    /// Commits the jobs before the first one that fails. The others run again, so the key stays in order.
+    async fn chunk(
+        &self,
+        store: &StoreHandle,
+        leader: &Attempt,
+        key: StateKey,
+        rule: ChunkRule,
+    ) -> AttemptEnd {
+        let own = &leader.job.spec;
+        let failed = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_failed =
+            leader.job.attempt > 1 || leader.job.is_suspect || failed().contains(&own.id);
+        // A job that has failed would otherwise repeat its followers with each retry.
+        let max = if has_failed || own.terms.at_most_once { 0 } else { rule.max_jobs - 1 };
+        let (_, next) =
+            store.call(ReadTurn { max, ..ReadTurn::state(key) }).await.unwrap_or_default();
+        let may_join = |job: &Arc<JobSpec>| {
+            job.handler == own.handler && may_follow(own, job) && self.is_unmetered(job)
+        };
+        let jobs: Vec<_> = next
+            .into_iter()
+            .take_while(may_join)
+            .map(ClaimedJob::unclaimed)
+            .map(Arc::new)
+            .collect();
+        let (all, began) = ([&leader.job].into_iter().chain(&jobs).enumerate(), Clock.now());
+        let mut ends =
+            join_all(all.map(|(nth, job)| self.run(leader, job.clone(), nth, jobs.len() + 1)))
+                .await;
+        let (first, ran) = (ends.remove(0), Clock.now().saturating_since(began));
+        let succeeded = jobs.into_iter().zip(ends).map_while(|(job, end)| match end {
+            AttemptEnd::Succeeded(result) => Some((job, result, ran)),
+            _ => {
+                failed().push_front(job.spec.id);
+                failed().truncate(CHUNK_JOBS_MAX);
+                None
+            }
+        });
+        let mut followers: Vec<_> = succeeded.collect();
+        let (AttemptEnd::Succeeded(result), false) = (first.clone(), followers.is_empty()) else {
+            return first;
+        };
+        let commit = CommitTurn {
+            leader: Some((leader.job.claim(), result.clone())),
+            followers: followers
+                .iter()
+                .map(|(job, result, _)| (job.spec.id, result.clone()))
+                .collect(),
+            ..CommitTurn::default()
+        };
+        let Ok(Committed::Done { skipped }) = ask(&store.commit_turn, commit).await else {
+            return first;
+        };
+        followers.retain(|(job, ..)| !skipped.contains(&job.spec.id));
+        AttemptEnd::Led { result, followers }
+    }
+}

@@ -1,0 +1,105 @@
+//! Connects and starts the actors that run durable actors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix::Recipient;
+use meshwork_actors::durable::actor_host::{self, ActorHost, Shard, StoreRecipients};
+use meshwork_actors::durable::actor_shard::{self, ActorShard};
+use meshwork_actors::durable::messages::TurnsRan;
+use meshwork_actors::durable::stage::Stage;
+use meshwork_actors::jobs::attempt::Polling;
+use meshwork_actors::runtime::start::{Deaths, Running};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::durable::{Host, HostConfig};
+use meshwork_protocol::id::HandlerName;
+
+use crate::wiring::placement::Arbiters;
+use crate::wiring::record::{STORE, Wiring};
+use crate::wiring::shared::Shared;
+use crate::wiring::unstarted::{self, UnstartedNode};
+
+/// The recipients of the host, and of each shard.
+pub(super) struct Recipients {
+    pub(super) host: actor_host::Recipients,
+    shards: Recipient<TurnsRan>,
+}
+
+impl Recipients {
+    pub(super) fn new(w: &mut Wiring, to: &UnstartedNode, store: &StoreHandle) -> Self {
+        let (from, shards) = ("ActorHost", &to.durable.shards);
+        let shards = w.recipients(from, shards).into_iter().zip(w.recipients(from, shards));
+        let shard = |(run, inspect)| Shard {
+            run,
+            inspect,
+            polling: w.reads(from, &Arc::<Polling>::default()),
+        };
+        let host = actor_host::Recipients {
+            shards: shards.map(shard).collect(),
+            store: StoreRecipients {
+                open: w.given(from, STORE, &store.open_turns),
+                close: w.given(from, STORE, &store.close_turns),
+                start: w.given(from, STORE, &store.start),
+                finish: w.given(from, STORE, &store.finish),
+                release: w.given(from, STORE, &store.release),
+                insert: w.given(from, STORE, &store.insert),
+                claim: w.given(from, STORE, &store.claim_and_report),
+                look: w.given(from, STORE, &store.next_due),
+                route: w.given(from, STORE, &store.route),
+            },
+            courier: w.recipient(from, &to.courier),
+            nudges: w.recipient(from, &to.jobs.deque),
+            events: w.recipient(from, &to.jobs.collector),
+            failed: w.recipient(from, &to.jobs.lease_keeper),
+        };
+        Self { host, shards: w.recipient("ActorShard", &to.durable.host) }
+    }
+}
+
+/// The host and its shards, still to be started.
+pub(super) struct Durable {
+    pub(super) unstarted: unstarted::Durable,
+    pub(super) recipients: Recipients,
+    pub(super) config: HostConfig,
+    pub(super) stage: Stage,
+    pub(super) max_attempts: BTreeMap<HandlerName, u32>,
+}
+
+impl Durable {
+    pub(super) fn start(
+        self,
+        w: &mut Wiring,
+        arbiters: &Arbiters,
+        deaths: &Deaths,
+        shared: &Shared,
+        running: &mut Vec<Running>,
+    ) {
+        let Self { unstarted, recipients, config, stage, max_attempts } = self;
+        let tenants = Arc::new(config.sharing.tenants.clone());
+        let shards =
+            unstarted.shards.into_iter().zip(&arbiters.actors).zip(&recipients.host.shards);
+        for ((unstarted, arbiter), Shard { polling, .. }) in shards {
+            let setup = actor_shard::Setup {
+                shards: arbiters.actors.len(),
+                identity: w.reads("ActorShard", &shared.identity),
+                metrics: w.writes("ActorShard", &shared.metrics),
+                polling: w.writes("ActorShard", polling),
+                tenants: tenants.clone(),
+                stage: stage.clone(),
+            };
+            let host = recipients.shards.clone();
+            running.push(unstarted.start(arbiter, deaths, |_| ActorShard::new(setup, host)));
+        }
+        let setup = actor_host::Setup {
+            identity: w.reads("ActorHost", &shared.identity),
+            metrics: w.writes("ActorHost", &shared.metrics),
+            max_attempts,
+        };
+        let host = Host::new(shared.identity.owner(), config, fastrand::u64(..));
+        running.push(
+            unstarted
+                .host
+                .start(&arbiters.work, deaths, |_| ActorHost::new(host, setup, recipients.host)),
+        );
+    }
+}

@@ -1,0 +1,337 @@
+//! Calls to durable actors on real nodes, beside backlogs, failures, limits and deployments.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::{
+    CallError, DurableActor, DurableContext, Handles, JobId, JobState, Limit, LimitTarget,
+    MeshBuilder, StartError, Tenant,
+};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use crate::waits::{HOUR, Log, shared_store};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Till {
+    cents: u64,
+}
+
+/// The next release of `Till`.
+#[derive(Default, Serialize, Deserialize)]
+struct NewTill {
+    cents: u64,
+    #[serde(default)]
+    points: u64,
+}
+
+impl DurableActor for Till {
+    const NAME: &'static str = "till";
+}
+
+impl DurableActor for NewTill {
+    const NAME: &'static str = "till";
+}
+
+/// Adds a cent.
+#[derive(Debug, Serialize, Deserialize)]
+enum Pay {
+    Now,
+    /// Once the test opens the gate.
+    Later,
+    /// From this attempt on.
+    At(u32),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Receipt {
+    cents: u64,
+    node: String,
+    is_direct: bool,
+}
+
+impl Job for Pay {
+    const NAME: &'static str = "pay";
+    type Output = Receipt;
+}
+
+/// Holds its slot until the gate opens, or calls an actor.
+#[derive(Serialize, Deserialize)]
+struct Export {
+    calls: bool,
+}
+
+impl Job for Export {
+    const NAME: &'static str = "export";
+    type Output = ();
+}
+
+#[derive(Clone)]
+struct Shop {
+    store: Store,
+    log: Log,
+    gate: Arc<Semaphore>,
+}
+
+async fn pay(cents: &mut u64, pay: Pay, cx: &JobContext) -> Result<Receipt, JobError> {
+    let shop = cx.data::<Shop>().unwrap();
+    shop.log.add(&format!("{pay:?}"));
+    *cents += 1;
+    match pay {
+        Pay::Later => tokio::select! {
+            _ = shop.gate.acquire() => {}
+            () = cx.cancelled() => return Err(JobError::permanent("cancelled")),
+        },
+        Pay::At(attempt) if cx.attempt() < attempt => return Err(JobError::retry("declined")),
+        _ => {}
+    }
+    Ok(Receipt { cents: *cents, node: cx.node().to_string(), is_direct: cx.fencing_token() == 0 })
+}
+
+impl Handles<Pay> for Till {
+    async fn handle(
+        &mut self,
+        it: Pay,
+        cx: &mut DurableContext<Self>,
+    ) -> Result<Receipt, JobError> {
+        pay(&mut self.cents, it, cx.job()).await
+    }
+}
+
+impl Handles<Pay> for NewTill {
+    async fn handle(
+        &mut self,
+        it: Pay,
+        cx: &mut DurableContext<Self>,
+    ) -> Result<Receipt, JobError> {
+        self.points += 1;
+        pay(&mut self.cents, it, cx.job()).await
+    }
+}
+
+impl Handles<Export> for NewTill {
+    async fn handle(&mut self, _: Export, _: &mut DurableContext<Self>) -> Result<(), JobError> {
+        Ok(())
+    }
+}
+
+async fn export(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
+    shop.log.add("export");
+    match it.calls {
+        true => drop(cx.mesh()?.call(to("exports", &Pay::Now)).await?),
+        false => drop(shop.gate.acquire().await),
+    }
+    Ok(())
+}
+
+fn to(key: impl std::fmt::Display, pay: &Pay) -> Enqueue<Pay> {
+    Till::message(key.to_string(), pay)
+}
+
+impl Shop {
+    fn new() -> Self {
+        Self { store: shared_store(), log: Log::default(), gate: Arc::new(Semaphore::new(0)) }
+    }
+
+    fn builder(&self, name: &str) -> MeshBuilder {
+        Mesh::builder(name)
+            .bind("127.0.0.1:0")
+            .store(self.store.clone())
+            .slots(2)
+            .data(self.clone())
+    }
+
+    async fn start<A: Handles<Pay>>(&self, name: &str, seed: Option<&Mesh>) -> Mesh {
+        let node = self.builder(name).seeds(seed.map(|it| it.gossip_addr().to_string()));
+        node.job(export).actor::<A, Pay>().start().await.unwrap()
+    }
+}
+
+/// Waits until calls from `from` reach `to` without being stored, and returns a key that `to` owns.
+async fn link(from: &Mesh, to_node: &Mesh) -> String {
+    let mut key = String::new();
+    eventually("the nodes are linked", async || {
+        key = JobId::new().to_string();
+        let receipt = from.call(to(&key, &Pay::Now)).await.unwrap();
+        receipt.is_direct && receipt.node == to_node.id().as_str()
+    })
+    .await;
+    key
+}
+
+async fn state_of(mesh: &Mesh, job: JobId) -> Option<(JobState, u32)> {
+    mesh.lookup(vec![job]).await.unwrap().pop().map(|row| (row.state, row.attempts))
+}
+
+#[actix::test]
+async fn a_call_from_any_node_is_a_finished_job_and_its_repeat_gets_the_same_reply() {
+    let shop = Shop::new();
+    let a = shop.start::<Till>("a", None).await;
+    let b = shop.start::<Till>("b", Some(&a)).await;
+    let (key, id) = (link(&a, &b).await, JobId::new());
+    let message = to(&key, &Pay::Now).id(id);
+    let replies = join_all([&a, &b, &a].map(|node| node.call(message.clone()))).await;
+    assert!(replies.iter().all(|it| *it == replies[0]), "{replies:?}");
+    assert_eq!(state_of(&a, id).await, Some((JobState::Succeeded, 1)));
+    b.shutdown(HOUR).await;
+    assert_eq!(a.call(message).await, replies[0]);
+    assert_eq!(a.call(to(&key, &Pay::Now)).await.unwrap().cents, 3);
+}
+
+#[actix::test]
+async fn calls_keep_their_order_among_themselves_and_behind_stored_messages() {
+    let shop = Shop::new();
+    let a = shop.start::<Till>("a", None).await;
+    let client = meshwork::Client::connect(shop.store.clone()).await.unwrap();
+    for round in 0..5 {
+        // No node hears of these.
+        client.enqueue_all([to("k", &Pay::Now), to("k", &Pay::Now)]).await.unwrap();
+        let calls = [Pay::Now, Pay::At(round % 2 + 1), Pay::Now].map(|it| a.call(to("k", &it)));
+        let cents: Vec<_> = join_all(calls).await.into_iter().map(|it| it.unwrap().cents).collect();
+        assert_eq!(cents, [3, 4, 5].map(|nth| u64::from(5 * round + nth)));
+    }
+}
+
+#[actix::test]
+async fn neither_full_slots_nor_slow_actors_delay_a_call() {
+    let shop = Shop::new();
+    let a = shop.start::<Till>("a", None).await;
+    let callers = join_all((0..10).map(|_| a.call(Enqueue::new(&Export { calls: true })))).await;
+    assert!(callers.iter().all(Result::is_ok));
+    a.enqueue_all((0..300).map(|_| Enqueue::new(&Export { calls: false }))).await.unwrap();
+    a.enqueue_all((0..2_000).map(|key| to(key, &Pay::Later))).await.unwrap();
+    eventually("all are busy", async || {
+        shop.log.count("export") == 12 && shop.log.count("Later") > 200
+    })
+    .await;
+    assert_eq!(a.call(to("exports", &Pay::Now)).await.unwrap().cents, 11);
+    let ticket = a.enqueue(to("k", &Pay::Now).tenant("acme")).await.unwrap();
+    assert_eq!(a.outcome(&ticket).await.unwrap().into_result().unwrap().cents, 1);
+    assert!(shop.log.count("Later") <= 512, "the turns are bounded");
+    shop.gate.close();
+    eventually("the backlog is done", async || a.metrics().jobs_succeeded == 2_322).await;
+}
+
+#[actix::test]
+async fn a_call_that_fails_runs_once_per_attempt() {
+    let shop = Shop::new();
+    let a = shop.start::<Till>("a", None).await;
+    for (pay, attempts, state) in
+        [(3, 3, JobState::Succeeded), (9, 1, JobState::Dead), (9, 2, JobState::Dead)]
+    {
+        let id = JobId::new();
+        let reply = a.call(to("k", &Pay::At(pay)).id(id).max_attempts(attempts)).await;
+        assert_eq!(
+            matches!(reply, Err(CallError::Failed(_))),
+            state == JobState::Dead,
+            "{reply:?}"
+        );
+        assert_eq!(
+            (state_of(&a, id).await, shop.log.take().len()),
+            (Some((state, attempts)), attempts as usize)
+        );
+    }
+    assert_eq!(a.call(to("k", &Pay::Now)).await.unwrap().cents, 2);
+}
+
+#[actix::test]
+async fn a_slow_call_runs_once_and_can_be_seen_cancelled_and_drained() {
+    let shop = Shop::new();
+    let (a, ids) = (shop.start::<Till>("a", None).await, [JobId::new(), JobId::new()]);
+    let operator = async {
+        for id in ids {
+            eventually("it is stored", async || {
+                state_of(&a, id).await == Some((JobState::Running, 1))
+            })
+            .await;
+        }
+        a.cancel_all(vec![ids[0]]).await.unwrap();
+        eventually("it ends", async || {
+            state_of(&a, ids[0]).await == Some((JobState::Cancelled, 1))
+        })
+        .await;
+        tokio::join!(a.shutdown(HOUR), async { shop.gate.close() });
+    };
+    let (replies, ()) =
+        tokio::join!(join_all(ids.map(|id| a.call(to(id, &Pay::Later).id(id)))), operator);
+    assert!(
+        matches!(replies[..], [Err(CallError::Failed(_)), Ok(Receipt { cents: 1, .. })]),
+        "{replies:?}"
+    );
+    assert_eq!(shop.log.take(), ["Later"; 2]);
+}
+
+#[actix::test]
+async fn a_pause_holds_a_call() {
+    let shop = Shop::new();
+    let (a, id) = (shop.start::<Till>("a", None).await, JobId::new());
+    a.call(to("k", &Pay::Now)).await.unwrap();
+    a.pause_queue("default").await.unwrap();
+    let operator = async {
+        eventually("it is stored", async || state_of(&a, id).await == Some((JobState::Queued, 0)))
+            .await;
+        let till = a.actor_state::<Till>(&Tenant::default_tenant(), "k").await.unwrap().unwrap();
+        assert_eq!(till.cents, 1);
+        a.resume_queue("default").await.unwrap();
+    };
+    assert_eq!(tokio::join!(a.call(to("k", &Pay::Now).id(id)), operator).0.unwrap().cents, 2);
+}
+
+#[actix::test]
+async fn limits_of_the_node_and_of_the_mesh_hold_for_calls() {
+    let limited = async |is_of_mesh: bool| {
+        let shop = Shop::new();
+        let options = if is_of_mesh { JobOptions::new() } else { JobOptions::new().concurrency(2) };
+        let a = shop.builder("a").actor_with::<Till, Pay>(options).start().await.unwrap();
+        if is_of_mesh {
+            a.set_limit(LimitTarget::handler("pay"), Limit::new().concurrency(2)).await.unwrap();
+        }
+        let ids: Vec<_> = (0..6).map(|_| JobId::new()).collect();
+        let operator = async {
+            eventually("all are stored", async || a.lookup(ids.clone()).await.unwrap().len() == 6)
+                .await;
+            eventually("two run", async || shop.log.count("Later") >= 2).await;
+            assert_eq!(shop.log.count("Later"), 2);
+            shop.gate.close();
+        };
+        let calls = join_all(ids.iter().map(|id| a.call(to(id, &Pay::Later).id(*id))));
+        assert!(tokio::join!(calls, operator).0.iter().all(Result::is_ok));
+        assert_eq!(shop.log.count("Later"), 6);
+    };
+    tokio::join!(limited(false), limited(true));
+}
+
+#[actix::test]
+async fn a_new_field_survives_old_nodes_and_a_rollback() {
+    let shop = Shop::new();
+    let new = shop.start::<NewTill>("new", None).await;
+    let pay_all = async |node: &Mesh| {
+        node.enqueue_all((0..10).map(|key| to(key, &Pay::Now))).await.unwrap();
+        join_all((0..20).map(|key| node.call(to(key % 10, &Pay::Now))))
+            .await
+            .into_iter()
+            .map(Result::unwrap)
+    };
+    pay_all(&new).await.for_each(drop);
+    let old = shop.start::<Till>("old", Some(&new)).await;
+    link(&old, &new).await;
+    assert!(pay_all(&old).await.all(|receipt| receipt.node == "new"));
+    new.shutdown(Duration::from_secs(5)).await;
+    assert!(pay_all(&old).await.all(|receipt| receipt.node == "old"));
+    for key in 0..10 {
+        let till: NewTill =
+            old.actor_state(&Tenant::default_tenant(), &key.to_string()).await.unwrap().unwrap();
+        assert_eq!((till.cents, till.points), (9, 6));
+    }
+}
+
+#[actix::test]
+async fn two_types_cannot_have_one_name() {
+    let started =
+        Shop::new().builder("a").actor::<Till, Pay>().actor::<NewTill, Export>().start().await;
+    let Err(error @ StartError::Registration { .. }) = started else { panic!("it has started") };
+    assert!(error.to_string().contains("NewTill are both named \"till\""), "{error}");
+}
