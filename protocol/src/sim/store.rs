@@ -362,12 +362,6 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::Step(serial, nth, request) => {
             Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request)))
         }
-        Call::ReadTurn(serial, request) => {
-            Message::Handler(*serial, ToHandler::Read(store.ask(request)))
-        }
-        Call::CommitTurn(serial, request) => {
-            Message::Handler(*serial, ToHandler::Committed(store.ask(request)))
-        }
         Call::Release(request) => {
             let _ = store.ask(request);
             return None;

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::id::{JobId, NodeId};
-use crate::job::JobState;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::{Step, World};
 
 #[derive(Debug, Default)]
 pub(super) struct ChargedAlone {
-    /// The jobs that each node ran when it was seen last, and whether each led a turn.
-    ran: BTreeMap<NodeId, Vec<(JobId, bool)>>,
+    /// The jobs that each node ran when it was seen last.
+    ran: BTreeMap<NodeId, Vec<JobId>>,
 }
 
 impl Invariant for ChargedAlone {
@@ -38,19 +37,15 @@ impl Invariant for ChargedAlone {
         Ok(())
     }
 
-    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+    fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         for change in &applied.changes {
             let (Some(before), Some(after)) = (&change.before, &change.after) else { continue };
             let Some(node) = before.owner.as_ref().filter(|_| after.crashes > before.crashes)
             else {
                 continue;
             };
-            let ran = self.ran.get(node).into_iter().flatten();
-            // A committed turn only waits for the store's reply. Its handler has returned.
-            let is_committed =
-                |job| world.standing_of(job).is_some_and(|it| it.state == JobState::Succeeded);
-            let mut ran = ran.filter(|(job, is_turn)| !(*is_turn && is_committed(job)));
-            if let Some((other, _)) = ran.find(|(job, _)| *job != change.job) {
+            let mut ran = self.ran.get(node).into_iter().flatten();
+            if let Some(other) = ran.find(|job| **job != change.job) {
                 return Err(format!("{} is charged, and {other} ran beside it", change.job));
             }
         }

@@ -28,7 +28,7 @@ impl Invariant for NoStaleWrite {
             let Change { job, before, after } = change;
             let Some(after) = after else { return Err(format!("{job} is gone")) };
             let allowed = match before {
-                _ if follows_parent(world, applied, change) || is_in_turn(applied, change) => true,
+                _ if follows_parent(world, applied, change) => true,
                 None => is_insert(applied, job, after, floor),
                 Some(before) if expires(world, applied, job, before) => {
                     after.state == JobState::Cancelled && after.token == before.token
@@ -268,24 +268,4 @@ fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
         }
         _ => false,
     }
-}
-
-/// A turn finishes and inserts the jobs that it names, but only together with its running leader.
-fn is_in_turn(applied: &Applied, Change { job, before, after }: &Change) -> bool {
-    let Call::CommitTurn(_, turn) = &applied.call else { return false };
-    let Some((claim, _)) = &turn.leader else { return false };
-    let led = |it: &Standing| it.state == JobState::Running && it.token == claim.token;
-    let is_named = match before.as_ref().zip(after.as_ref()).map(|(a, z)| (a.state, z.state)) {
-        None => turn.jobs.iter().any(|new| new.spec.id == *job),
-        Some((JobState::Running, JobState::Succeeded)) => *job == claim.job,
-        Some((JobState::Scheduled, JobState::Succeeded)) => {
-            turn.followers.iter().any(|it| it.0 == *job)
-        }
-        Some(_) => false,
-    };
-    is_named
-        && applied
-            .changes
-            .iter()
-            .any(|it| it.job == claim.job && it.before.as_ref().is_some_and(led))
 }

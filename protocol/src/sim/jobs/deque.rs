@@ -97,6 +97,7 @@ impl Jobs {
                     self.post(Part::Deque, Message::Stealer(ToStealer::FindWork(permits)));
                 }
                 Effect::Send(node, body) => self.outputs.push_back(Output::Hint(node, body)),
+                Effect::Host(_) => {}
                 Effect::Quarantine(change) => self.quarantine_changes.push(change),
                 Effect::Retake { offer, request } => self.ask(Call::Retake(offer, request)),
                 Effect::ReadHandlers(digest) => {

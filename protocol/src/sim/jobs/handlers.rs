@@ -38,10 +38,8 @@ impl Jobs {
             }
             let first = turn.first.then(|| (run.act, run.job.clone()));
             self.outputs.push_back(Output::Polled(turn));
-            match first {
-                Some((Act::Flow, job)) => self.send_step(serial, &job, 0),
-                Some((Act::Pay | Act::Receive, job)) => self.begin_turn(now, serial, job),
-                _ => {}
+            if let Some((Act::Flow, job)) = first {
+                self.send_step(serial, &job, 0);
             }
             if over {
                 self.end(serial);
@@ -53,9 +51,7 @@ impl Jobs {
     pub(super) fn answered(&mut self, now: Instant, serial: Serial, answer: ToHandler) {
         let run = self.runner.runs.get(&serial).filter(|run| self.lease_holds(run.generation, now));
         let Some(job) = run.map(|run| run.job.clone()) else { return };
-        let ToHandler::Saved(nth, saved) = answer else {
-            return self.continue_turn(now, serial, answer);
-        };
+        let ToHandler::Saved(nth, saved) = answer;
         match flow::end(nth, saved) {
             Some(end) => self.returned(serial, end),
             None => self.send_step(serial, &job, nth + 1),
@@ -117,9 +113,7 @@ fn end_of(run: &Run) -> Option<AttemptEnd> {
             AttemptEnd::Succeeded(run.job.spec.id.to_string().into())
         }
         Act::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },
-        Act::TimeOut | Act::Pay | Act::Receive => {
-            AttemptEnd::TimedOut { limit: POLL_EVERY, after: None }
-        }
+        Act::TimeOut => AttemptEnd::TimedOut { limit: POLL_EVERY, after: None },
         Act::Fail => AttemptEnd::Permanent("never".into()),
         Act::Crash => return None,
     })

@@ -14,7 +14,6 @@ use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::affinity::{Claimed, Route};
-use crate::store::turns::{CommitTurn, Committed, ReadTurn, State};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
     NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, SaveStep, Saved, Start,
@@ -112,10 +111,6 @@ pub enum ToDeque {
 pub enum ToHandler {
     /// To its step at this position.
     Saved(usize, StoreResult<Saved>),
-    /// To the read of its turn.
-    Read(StoreResult<(State, Vec<std::sync::Arc<JobSpec>>)>),
-    /// To the commit of its turn.
-    Committed(StoreResult<Committed>),
 }
 
 /// A thief's request.
@@ -175,10 +170,6 @@ pub enum Call {
     Unstart(Serial, Unstart),
     /// By a handler, for its step at this position.
     Step(Serial, usize, SaveStep),
-    /// By a handler.
-    ReadTurn(Serial, ReadTurn),
-    /// By a handler.
-    CommitTurn(Serial, CommitTurn),
     /// By nobody who awaits the answer.
     Release(Release),
     /// By the deque.
@@ -223,12 +214,9 @@ impl Call {
             | Self::NextDue(_)
             | Self::Route(_) => Part::Deque,
             Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
-            Self::Start(..)
-            | Self::Finish(..)
-            | Self::Unstart(..)
-            | Self::Step(..)
-            | Self::ReadTurn(..)
-            | Self::CommitTurn(..) => Part::Executor,
+            Self::Start(..) | Self::Finish(..) | Self::Unstart(..) | Self::Step(..) => {
+                Part::Executor
+            }
             Self::Release(_) => Part::Outside,
             Self::Renew(..)
             | Self::Register(_)
@@ -250,7 +238,6 @@ impl Call {
         match self {
             Self::Insert(_, insert) => &insert.jobs,
             Self::Step(_, _, step) => &step.jobs,
-            Self::CommitTurn(_, turn) => &turn.jobs,
             _ => &[],
         }
     }

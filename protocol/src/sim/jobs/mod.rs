@@ -6,7 +6,6 @@
 //! actors also share: the load, the lease deadline, and the snapshots of the member table and the
 //! hash ring.
 
-mod account;
 mod deque;
 mod executor;
 mod family;
@@ -209,11 +208,7 @@ impl Jobs {
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
-        let chunk_rules = config
-            .chunks
-            .iter()
-            .map(|rule| (if rule.is_of_turns { Kind::Common } else { Kind::Rare }.handler(), *rule))
-            .collect();
+        let chunk_rules = config.chunks.iter().map(|rule| (Kind::Rare.handler(), *rule)).collect();
         let executor =
             ExecutorConfig { slots: config.slots, shards: config.shards, policies, chunk_rules };
         let capacity = config.deque.capacity;
@@ -468,9 +463,9 @@ impl Jobs {
         self.runner.runs.values().map(|run| &*run.job.spec)
     }
 
-    /// Returns the running jobs, and for each whether it leads a turn.
-    pub(super) fn runs(&self) -> impl Iterator<Item = (JobId, bool)> {
-        self.runner.runs.values().map(|run| (run.job.spec.id, run.turn.is_some()))
+    /// Returns the running jobs.
+    pub(super) fn runs(&self) -> impl Iterator<Item = JobId> {
+        self.runner.runs.values().map(|run| run.job.spec.id)
     }
 
     /// The handlers and queues of this node.

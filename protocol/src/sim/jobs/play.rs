@@ -27,10 +27,6 @@ pub enum Act {
     Crash,
     /// Registers compensations, waits for signals, and starts and awaits children.
     Flow,
-    /// Is a message to the durable actor of its serial key, which sends a `Receive` to another.
-    Pay,
-    /// Is a message that only changes the state of its actor.
-    Receive,
 }
 
 impl Play {
@@ -45,8 +41,6 @@ impl Play {
                 Act::Block => 'b',
                 Act::Crash => 'c',
                 Act::Flow => 'w',
-                Act::Pay => 'p',
-                Act::Receive => 'v',
             };
             format!("{}{end}", takes.as_millis())
         };
@@ -67,8 +61,6 @@ impl Play {
             "b" => Act::Block,
             "c" => Act::Crash,
             "w" => Act::Flow,
-            "p" => Act::Pay,
-            "v" => Act::Receive,
             _ => Act::Fail,
         };
         (Duration::from_millis(ms.parse().expect("milliseconds")), act)

@@ -38,8 +38,6 @@ pub(super) struct Run {
     pub(super) act: Act,
     /// Dropped before its end, for its job was cancelled.
     pub(super) is_dropped: bool,
-    /// The turn that waits for the store.
-    pub(super) turn: Option<Box<crate::durable::Turn>>,
     pub(super) seat: Option<Seat>,
 }
 
@@ -60,7 +58,6 @@ pub(super) struct Runner {
     pub(super) blocked: BTreeMap<usize, Blocked>,
     /// How every attempt ends, after a millisecond, while the node is broken.
     pub(super) defect: Option<Act>,
-    pub(super) states: crate::durable::StateCache,
 }
 
 impl Runner {
@@ -77,12 +74,7 @@ impl Runner {
             None => Play::of(&job.spec.arguments, job.attempt),
         };
         // The store's answers end such a handler.
-        let ends = now
-            + if matches!(act, Act::Flow | Act::Pay | Act::Receive) {
-                Duration::from_secs(3_600)
-            } else {
-                takes
-            };
+        let ends = now + if act == Act::Flow { Duration::from_secs(3_600) } else { takes };
         let (begun, stood_still, is_dropped, next_poll) = (false, false, false, now);
         let run = Run {
             job,
@@ -94,7 +86,6 @@ impl Runner {
             ends,
             act,
             is_dropped,
-            turn: None,
             seat,
         };
         self.runs.insert(serial, run);
