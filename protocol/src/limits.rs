@@ -106,6 +106,41 @@ pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// result or actor's record, with their envelope.
 pub const PARCEL_BYTES_MAX: usize = 4 << 20;
 
+/// The maximum size of the payloads that wait for one peer. A gigabit link sends this much in a
+/// quarter of a second.
+pub const PARCEL_QUEUE_BYTES_MAX: usize = 8 * PARCEL_BYTES_MAX;
+
+/// The payload bytes in one frame. Encrypting them occupies the arbiter for about 50 µs, and even a
+/// slow link completes a frame before it counts as stalled.
+pub const PARCEL_FRAME_BYTES: usize = 60 << 10;
+
+/// The maximum number of payloads in one frame, which a service handles without yielding.
+pub const PARCEL_PIECES_MAX: usize = 1_024;
+
+/// The maximum number of peers that send application traffic to a node at once. Each takes a file
+/// descriptor.
+pub const PARCEL_STREAMS_MAX: usize = 1_024;
+
+/// The interval between a stream's receipts. Four fit into the [`RESPONSE_TIMEOUT`], after which the
+/// stream counts as stalled.
+pub const PARCEL_RECEIPT_EVERY: Duration = Duration::from_millis(500);
+
+/// How long an unused stream stays open. By then its receipts have cost more than a new handshake.
+pub const PARCEL_STREAM_IDLE: Duration = Duration::from_secs(60);
+
+/// The first backoff after a stream has failed. It is short, because the peer may merely not have
+/// learned of this node yet.
+pub const PARCEL_BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// The longest backoff, and so the longest time for which a repaired link stays unused.
+pub const PARCEL_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// How long after its end a backoff is still doubled. It exceeds the time that an attempt takes to fail.
+pub const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
+
+/// The backoff for a peer of an older wire version. It can be long, because an upgrade ends it.
+pub const PARCEL_OLD_PEER_BACKOFF: Duration = Duration::from_secs(600);
+
 /// The decoder's memory budget for one datagram, in bytes. A one-byte integer decodes to at most
 /// eight bytes, so no valid message needs more than eight times its encoded size.
 pub const DATAGRAM_DECODE_BYTES_MAX: usize = 16 * DATAGRAM_BYTES_MAX;
@@ -512,8 +547,8 @@ pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
-/// The shortest interval between the polls of a client, which receives no hints. It is the latency
-/// that a short job gains, and bounds the polls at 40 per second.
+/// The shortest interval between the polls of a client, which receives no hints. It bounds them at 40
+/// per second, apart from the first lookups of each job.
 pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 
 /// The shortest interval between notifications of the nodes that accepted finished jobs. The first is sent

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::id::NodeId;
+use arc_swap::ArcSwap;
+use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::member::Member;
 
 /// A snapshot of the mesh's members as this node knows them. Returned by `Mesh::members`.
@@ -12,6 +13,15 @@ pub struct MemberTable {
     pub epoch: u64,
     /// All member records, sorted by id. This includes the tombstones of members that died or left.
     pub members: Arc<[Member]>,
+}
+
+/// Returns whether this generation of `node` is a member that has neither died nor left.
+pub(crate) fn is_member(
+    table: &ArcSwap<MemberTable>,
+    node: &NodeId,
+    generation: Generation,
+) -> bool {
+    table.load().get(node).is_some_and(|m| m.is_present() && m.generation == generation)
 }
 
 impl MemberTable {

@@ -4,13 +4,16 @@
 //! Invariant: a peer's messages can be read only through a channel, and a channel stops working
 //! once the key used in its handshake is removed from the keyring.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_rt::time::timeout;
 use arc_swap::ArcSwap;
 use meshwork_protocol::limits::{HANDSHAKE_TIMEOUT, RESPONSE_TIMEOUT};
+use meshwork_protocol::member::Member;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::{
     Cipher, Initiator, Local, Port, Responder, handshake_len, refusal,
@@ -18,17 +21,26 @@ use meshwork_protocol::transport::handshake::{
 use meshwork_protocol::transport::keyring::Keyring;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::{FRAME_HEADER_BYTES, Hello, StreamError, frame_len};
+use meshwork_protocol::wire::version::WireVersion;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, ReadHalf,
+    WriteHalf,
+};
 
 use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::metrics::Metrics;
 use crate::transport::entropy::random;
-use crate::transport::links::{LinkError, Stream};
+use crate::transport::links::{Connector, LinkError, Stream, connect};
 
 /// What is read of a stream in one call, unless a frame is longer: most frames come with their length.
 const READ_BYTES: usize = 2 << 10;
+
+/// The size of one read of a [`Reader`], whose frames are batches.
+const BATCH_READ_BYTES: usize = 16 << 10;
+
+type Buffered = BufReader<Box<dyn Stream>>;
 
 /// This node, as one end of streams.
 #[derive(Clone, Debug)]
@@ -71,6 +83,24 @@ impl Endpoint {
         Ok((channel, self.local(port).accept(hello)?))
     }
 
+    /// Opens a stream to the steal port of `member`, and checks that its generation answers.
+    pub(crate) async fn dial_member(
+        &self,
+        connector: &dyn Connector,
+        member: &Member,
+    ) -> Result<Channel, LinkError> {
+        let stream = connect(connector, member.steal).await?;
+        let (channel, peer) = self.initiate(Port::Steal, stream).await?;
+        if (&peer.node, peer.generation) != (&member.id, member.generation) {
+            return Err(StreamError::Unexpected(
+                "received a handshake from a node other than the expected one, or the expected \
+                 node has since restarted or registered again",
+            )
+            .into());
+        }
+        Ok(channel)
+    }
+
     /// Who is at the other end of a stream to a gossip port, of whichever mesh.
     ///
     /// # Errors
@@ -91,7 +121,7 @@ impl Endpoint {
             let (hello, cipher, confirmation) =
                 initiator.finish(&frames.read_handshake().await?)?;
             frames.write(&confirmation).await?;
-            Ok((Channel { frames, cipher, keyring: self.keyring.clone() }, hello))
+            Ok((self.channel(frames, cipher), hello))
         };
         timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(LinkError::ResponseTimeout))
     }
@@ -122,9 +152,13 @@ impl Endpoint {
             let (unconfirmed, reply) = responder.reply(&local);
             frames.write(&reply).await?;
             let (hello, cipher) = unconfirmed.confirm(&frames.read_handshake().await?)?;
-            Ok((Channel { frames, cipher, keyring: self.keyring.clone() }, local.accept(hello)?))
+            Ok((self.channel(frames, cipher), local.accept(hello)?))
         };
         timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(LinkError::ResponseTimeout))
+    }
+
+    fn channel(&self, frames: Frames, cipher: Cipher) -> Channel {
+        Channel { frames, keys: Keys { cipher, keyring: self.keyring.clone() } }
     }
 
     fn local(&self, port: Port) -> Local {
@@ -141,14 +175,13 @@ impl Endpoint {
 /// A stream to a peer that has passed the handshake. After any error it is of no more use.
 pub struct Channel {
     frames: Frames,
-    cipher: Cipher,
-    keyring: Arc<ArcSwap<Keyring>>,
+    keys: Keys,
 }
 
 impl Channel {
     /// Whether to open a new one: see [`Cipher::is_outdated`].
     pub fn is_outdated(&self) -> bool {
-        self.cipher.is_outdated(&self.keyring.load())
+        self.keys.is_outdated()
     }
 
     /// Writes one message, within [`RESPONSE_TIMEOUT`].
@@ -156,7 +189,7 @@ impl Channel {
     /// # Errors
     /// [`LinkError`].
     pub async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), LinkError> {
-        let frame = self.cipher()?.seal(message)?;
+        let frame = self.keys.cipher()?.seal(message)?;
         self.frames.write(&frame).await
     }
 
@@ -166,7 +199,7 @@ impl Channel {
     /// [`LinkError`].
     pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
         let Some(payload) = self.frames.read_frame(frame_len).await? else { return Ok(None) };
-        Ok(Some(self.cipher()?.open(&payload)?))
+        Ok(Some(self.keys.cipher()?.open(&payload)?))
     }
 
     /// Reads one message that must come, within [`RESPONSE_TIMEOUT`].
@@ -178,6 +211,64 @@ impl Channel {
         received.map_err(|_| LinkError::ResponseTimeout)??.ok_or_else(closed)
     }
 
+    pub(crate) fn peer_version(&self) -> WireVersion {
+        self.keys.cipher.peer_version()
+    }
+
+    /// Separates the two directions, so that both can be used at once.
+    pub(crate) fn split(self) -> (Reader, Writer) {
+        let Frames { stream, gossip } = self.frames;
+        let ((read, write), keys) = (tokio::io::split(stream), Rc::new(RefCell::new(self.keys)));
+        let read = BufReader::with_capacity(BATCH_READ_BYTES, read);
+        let reader = Reader { frames: Frames { stream: read, gossip: None }, keys: keys.clone() };
+        (reader, Writer { frames: Frames { stream: write, gossip }, keys })
+    }
+}
+
+/// The incoming direction of a [`Channel`].
+pub(crate) struct Reader {
+    frames: Frames<BufReader<ReadHalf<Buffered>>>,
+    keys: Rc<RefCell<Keys>>,
+}
+
+impl Reader {
+    /// Reads one message, without a timeout. The end of the stream is an error. Not cancel safe.
+    pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> Result<T, LinkError> {
+        let payload = self.frames.read_frame(frame_len).await?.ok_or_else(closed)?;
+        Ok(self.keys.borrow_mut().cipher()?.open(&payload)?)
+    }
+}
+
+/// The outgoing direction of a [`Channel`].
+pub(crate) struct Writer {
+    frames: Frames<WriteHalf<Buffered>>,
+    keys: Rc<RefCell<Keys>>,
+}
+
+impl Writer {
+    /// See [`Channel::is_outdated`].
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.keys.borrow().is_outdated()
+    }
+
+    /// See [`Channel::send`].
+    pub(crate) async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), LinkError> {
+        let frame = self.keys.borrow_mut().cipher()?.seal(message)?;
+        self.frames.write(&frame).await
+    }
+}
+
+/// A stream's cipher, and the keyring that must still allow it.
+struct Keys {
+    cipher: Cipher,
+    keyring: Arc<ArcSwap<Keyring>>,
+}
+
+impl Keys {
+    fn is_outdated(&self) -> bool {
+        self.cipher.is_outdated(&self.keyring.load())
+    }
+
     fn cipher(&mut self) -> Result<&mut Cipher, LinkError> {
         let is_accepted = self.cipher.is_accepted(&self.keyring.load());
         is_accepted.then_some(&mut self.cipher).ok_or(LinkError::KeyDropped)
@@ -185,13 +276,13 @@ impl Channel {
 }
 
 /// A stream, cut into frames.
-struct Frames {
-    stream: BufReader<Box<dyn Stream>>,
+struct Frames<S = Buffered> {
+    stream: S,
     /// Where its bytes count as gossip.
     gossip: Option<Arc<Metrics>>,
 }
 
-impl Frames {
+impl<S: AsyncWrite + Unpin> Frames<S> {
     async fn write(&mut self, frame: &[u8]) -> Result<(), LinkError> {
         let written = timeout(RESPONSE_TIMEOUT, self.stream.write_all(frame));
         written.await.map_err(|_| LinkError::WriteTimeout)??;
@@ -200,7 +291,9 @@ impl Frames {
         }
         Ok(())
     }
+}
 
+impl<S: AsyncBufRead + Unpin> Frames<S> {
     async fn read_handshake(&mut self) -> Result<Vec<u8>, LinkError> {
         self.read_frame(handshake_len).await?.ok_or_else(closed)
     }
@@ -234,7 +327,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    fn keyring(keys: &[u8]) -> Arc<Keyring> {
+    pub(crate) fn keyring(keys: &[u8]) -> Arc<Keyring> {
         Arc::new(Keyring::new(keys.iter().map(|&byte| Key::from_bytes(&[byte; 32]))).unwrap())
     }
 

@@ -68,6 +68,15 @@ pub enum LinkError {
          do not allow it"
     )]
     KeyDropped,
+    /// The peer's wire version has no streams for application traffic.
+    #[error("the peer runs an older release, which accepts no application traffic; upgrade it")]
+    OldPeer,
+    /// The peer is no longer in the member table with the generation of its handshake.
+    #[error("the peer has died, left or registered again")]
+    NoMember,
+    /// A payload arrived for a service that does not run.
+    #[error("the service that a payload is for does not run on this node")]
+    NoService,
     /// What came is not the protocol's.
     #[error(transparent)]
     Stream(#[from] StreamError),

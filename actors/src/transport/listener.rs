@@ -35,6 +35,18 @@ pub struct Admitted {
     pub peer: Sender,
     /// Where it connects from.
     pub source: IpAddr,
+    /// Its place among the listener's connections.
+    pub place: Place,
+}
+
+/// The place of one connection in its listener's limits.
+pub struct Place(Rc<Listener>, Connection);
+
+impl Place {
+    /// Counts the connection against the limit for application traffic instead.
+    pub(crate) fn move_to_parcels(&self) {
+        self.0.enter(self.1, Stage::Parcels);
+    }
 }
 
 /// Serves each peer in a task of its own, by `serve`. Never returns; when it is dropped, its connections are closed.
@@ -84,7 +96,7 @@ struct Listener {
 
 impl Listener {
     async fn admit(
-        &self,
+        self: &Rc<Self>,
         connection: Connection,
         stream: TcpStream,
     ) -> Result<Admitted, LinkError> {
@@ -100,7 +112,7 @@ impl Listener {
         };
         let (channel, peer) = self.endpoint.respond(self.port, Box::new(stream), may_reply).await?;
         self.enter(connection, Stage::Confirmed);
-        Ok(Admitted { channel, peer, source })
+        Ok(Admitted { channel, peer, source, place: Place(self.clone(), connection) })
     }
 
     fn enter(&self, connection: Connection, stage: Stage) {

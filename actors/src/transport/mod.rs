@@ -1,10 +1,11 @@
-//! Opens, accepts and encrypts the connections between nodes, for the membership and job actors.
+//! Opens, accepts and encrypts the connections between nodes, and carries application traffic.
 //!
 //! The rules are in [`meshwork_protocol::transport`].
 
 pub mod channel;
+pub mod courier;
 pub mod entropy;
 pub mod links;
-pub mod messages;
 pub mod listener;
+pub mod messages;
 pub(crate) mod refusals;

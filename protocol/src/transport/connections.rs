@@ -10,7 +10,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::net::IpAddr;
 
-use crate::limits::{HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX, OPENINGS_MAX};
+use crate::limits::{
+    HANDSHAKE_RATE_MAX, HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX, OPENINGS_MAX, PARCEL_STREAMS_MAX,
+};
 use crate::time::Instant;
 use crate::transport::rates::Rates;
 
@@ -23,6 +25,8 @@ pub enum Stage {
     Opened,
     /// That it has a key.
     Confirmed,
+    /// That it is a member, which sends application traffic on this connection.
+    Parcels,
 }
 
 /// One connection of a listener.
@@ -37,7 +41,7 @@ pub struct Connection {
 /// The connections of one listener.
 #[derive(Debug)]
 pub struct Connections {
-    stages: [Places; 3],
+    stages: [Places; 4],
     replies: Rates<IpAddr>,
     /// The fingerprints of the last [`OPENINGS_MAX`] openings that were answered; and the same, oldest first.
     answered: HashSet<u64>,
@@ -48,7 +52,9 @@ impl Connections {
     /// For a listener that serves `confirmed_max` peers at once.
     pub fn new(confirmed_max: usize) -> Self {
         let handshakes = || Places::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
-        let stages = [handshakes(), handshakes(), Places::new(confirmed_max, confirmed_max)];
+        let served = |max| Places::new(max, max);
+        let stages =
+            [handshakes(), handshakes(), served(confirmed_max), served(PARCEL_STREAMS_MAX)];
         let (answered, answered_in_order) = Default::default();
         Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX), answered, answered_in_order }
     }
@@ -145,6 +151,17 @@ mod tests {
         assert_eq!((1..10_000).filter(|n| ask(0, 1, *n)).count(), HANDSHAKE_RATE_MAX as usize);
         assert!((10_000..3 * OPENINGS_MAX).all(|n| ask(n, 1, n)));
         assert_eq!(connections.answered.len(), OPENINGS_MAX);
+    }
+
+    #[test]
+    fn application_traffic_displaces_no_thief() {
+        let mut connections = Connections::new(2);
+        connections.enter(from(1, 0), Stage::Confirmed);
+        for n in 1..2 * PARCEL_STREAMS_MAX {
+            assert_eq!(connections.enter(from(1, n), Stage::Confirmed), None);
+            let oldest = (n > PARCEL_STREAMS_MAX).then(|| from(1, n - PARCEL_STREAMS_MAX));
+            assert_eq!(connections.enter(from(1, n), Stage::Parcels), oldest);
+        }
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub type Ephemeral = Zeroizing<[u8; 32]>;
 pub enum Port {
     /// Joins, exchanges of state, pings.
     Gossip = 0,
-    /// Steals.
+    /// Steals and application traffic.
     Steal = 1,
 }
 
@@ -254,6 +254,11 @@ impl Cipher {
     /// Whether the stream may still carry anything.
     pub fn is_accepted(&self, keyring: &Keyring) -> bool {
         keyring.accepts(self.key())
+    }
+
+    /// Returns the wire version of the other end.
+    pub fn peer_version(&self) -> WireVersion {
+        self.versions.theirs
     }
 
     fn key(&self) -> Option<KeyId> {

@@ -9,6 +9,7 @@ pub mod connections;
 pub mod datagrams;
 pub mod handshake;
 pub mod keyring;
+pub mod parcels;
 pub mod rates;
 mod replay;
 pub mod seal;

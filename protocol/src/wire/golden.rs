@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::codec::{decode, encode, encoded_len};
 use super::datagram::{Body, Datagram, MeshId, MeshIdentity, Sender, Writer, from_clear, to_clear};
+use super::parcel::{ParcelFrame, Piece, Receipt, Service};
 use super::stream::{GossipFrame, Hello, Offer, OfferedJob, StealFrame, encode_frame};
 use crate::handlers::HandlersDigest;
 use crate::id::{
@@ -230,7 +231,9 @@ fn whole_datagrams_and_their_header() {
 
     assert_eq!(mesh().mark(), MeshId(0x48c7_4617));
     let whole = to_clear(MeshId(0x0a0b_0c0d), &message);
-    assert_eq!(hex(&whole[..8]), "6d7705000a0b0c0d");
+    assert_eq!(hex(&whole[..8]), "6d7706000a0b0c0d");
+    let of_version_5 = [unhex("6d7705000a0b0c0d"), message.clone()].concat();
+    assert_eq!(from_clear(MeshId(0x0a0b_0c0d), &of_version_5), Ok(datagram.clone()));
     assert_eq!(whole[8..], message);
     assert_eq!(from_clear(MeshId(0x0a0b_0c0d), &whole), Ok(datagram));
 }
@@ -315,12 +318,14 @@ fn every_frame_of_the_steal_port() {
             StealFrame::Settle { offer: 2, taken: vec![job_id()] },
             "020201 30313233343536373839616263646566",
         ),
+        (StealFrame::Parcels, "03"),
     ];
     for (number, (frame, bytes)) in frames.into_iter().enumerate() {
         let place = match frame {
             StealFrame::Request { .. } => 0,
             StealFrame::Offer(_) => 1,
             StealFrame::Settle { .. } => 2,
+            StealFrame::Parcels => 3,
         };
         assert_eq!(place, number);
         golden(frame, bytes);
@@ -332,4 +337,15 @@ fn every_frame_of_the_steal_port() {
              03 00 05 00 016f fd0068e5cf8b010000 06 01",
     );
     golden(OfferedJob::Named(claim()), "01 30313233343536373839616263646566 06");
+}
+
+#[test]
+fn every_frame_of_application_traffic() {
+    let pieces = vec![
+        Piece { service: Service::Actors, is_last: true, bytes: vec![0xff, 7] },
+        Piece { service: Service::Singletons, is_last: false, bytes: vec![] },
+    ];
+    golden(ParcelFrame::Pieces(pieces), "00 02 00 01 02ff07 01 00 00");
+    golden(ParcelFrame::Close, "01");
+    golden(Receipt { frames: 300, has_lost: true }, "fb2c01 01");
 }

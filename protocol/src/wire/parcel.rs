@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::PARCEL_PIECES_MAX;
+use crate::wire::codec;
+
 /// The part of a node that a payload is for. Each service has its own encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Service {
@@ -9,4 +12,34 @@ pub enum Service {
     Actors,
     /// The singletons.
     Singletons,
+}
+
+/// A frame from the node that has opened the stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ParcelFrame {
+    /// Payloads, or parts of them.
+    Pieces(#[serde(deserialize_with = "codec::bounded::<PARCEL_PIECES_MAX, _, _>")] Vec<Piece>),
+    /// Ends the stream without a loss. The receiver confirms it at once.
+    Close,
+}
+
+/// A payload, or a part of one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piece {
+    /// The receiving service.
+    pub service: Service,
+    /// Whether this piece completes its payload. Otherwise the next piece continues it.
+    pub is_last: bool,
+    /// The contents.
+    #[serde(with = "codec::bytes")]
+    pub bytes: Vec<u8>,
+}
+
+/// A frame from the node that has accepted the stream, sent at regular intervals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The number of [`ParcelFrame`]s that it has read.
+    pub frames: u64,
+    /// Whether it may have lost payloads for the opposite direction since the previous receipt.
+    pub has_lost: bool,
 }

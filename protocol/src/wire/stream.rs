@@ -201,6 +201,8 @@ pub enum StealFrame {
         #[serde(deserialize_with = "codec::bounded::<STEAL_BATCH_MAX, _, _>")]
         taken: Vec<JobId>,
     },
+    /// The rest of this stream carries [application traffic](super::parcel). Since wire version 6.
+    Parcels,
 }
 
 /// A victim's answer to a request; an empty one makes the victim a lifeline.

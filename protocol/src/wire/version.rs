@@ -12,10 +12,13 @@ use serde::de::DeserializeOwned;
 use crate::wire::codec::{self, DecodeError};
 
 /// The wire version of this build.
-pub const VERSION: u8 = 5;
+pub const VERSION: u8 = 6;
 
 /// The first version that follows the rule.
 const FIRST_COMPATIBLE: u8 = 5;
+
+/// The first version with streams for [application traffic](super::parcel).
+const FIRST_WITH_PARCELS: u8 = 6;
 
 /// The field that a [simulated future version](WireVersion::ahead) appends to its messages.
 const FUTURE_FIELD: &[u8] = b"\x04next";
@@ -51,10 +54,18 @@ pub struct VersionGap {
 }
 
 impl WireVersion {
+    /// The previous version, for upgrade tests.
+    pub const PREVIOUS: Self = Self(VERSION - 1);
+
     /// Simulates a future release, for upgrade tests. Its version is higher by `versions`, and it
     /// appends a field to its messages that this build does not know.
     pub fn ahead(versions: u8) -> Self {
         Self(VERSION.saturating_add(versions))
+    }
+
+    /// Returns whether a node of this version accepts application traffic.
+    pub fn has_parcels(self) -> bool {
+        self.0 >= FIRST_WITH_PARCELS
     }
 
     pub(crate) fn byte(self) -> u8 {

@@ -48,7 +48,11 @@ impl Node {
 
     /// A node whose wire version is higher than this build's by `versions`.
     fn ahead(name: &str, keyring: Keyring, versions: u8) -> Self {
-        let (me, mesh) = (sender(name), mesh().with_version(WireVersion::ahead(versions)));
+        Self::with_version(name, keyring, WireVersion::ahead(versions))
+    }
+
+    fn with_version(name: &str, keyring: Keyring, version: WireVersion) -> Self {
+        let (me, mesh) = (sender(name), mesh().with_version(version));
         let datagrams = Datagrams::new(mesh.label(), me.clone());
         Self { local: Local { port: Port::Steal, mesh, me, keyring }, datagrams }
     }
@@ -113,11 +117,12 @@ fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
     frames
 }
 
-/// The bytes were computed by other implementations: libsodium, and Python's `hmac` and `noiseprotocol`.
+/// The bytes, of wire version 5, were computed by other implementations: libsodium, and Python's `hmac` and `noiseprotocol`.
 #[test]
 fn golden_bytes() {
     assert_eq!(key(1).id().to_string(), "9bed24fb");
-    let [mut a, b] = pair();
+    let [mut a, b] =
+        ["a", "b"].map(|name| Node::with_version(name, keyring(&[1]), WireVersion::PREVIOUS));
     assert_eq!(
         hex(&a.seal(&b, b"hello")),
         "6d77059b48c7461707070707070707070707070707070707\

@@ -1,0 +1,145 @@
+//! `Courier` carries the traffic of applications between nodes.
+//!
+//! It owns a queue and an outgoing stream for each peer that is in use. It receives [`Dispatch`] from
+//! the services, and [`Attach`] from the steal port's listener for each incoming stream. It sends
+//! `Parcels` and `LinkLost` to the services. If it dies, the node stops.
+
+pub mod inbound;
+mod outbound;
+pub mod services;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix::prelude::*;
+use arc_swap::ArcSwap;
+use meshwork_protocol::id::{Generation, NodeId};
+use meshwork_protocol::member::Member;
+use meshwork_protocol::transport::parcels::{Backoffs, Failure};
+use tokio::sync::mpsc;
+
+use crate::membership::member_table::{MemberTable, is_member};
+use crate::runtime::clock::Clock;
+use crate::runtime::fair::FairContext;
+use crate::transport::channel::Endpoint;
+use crate::transport::courier::inbound::{Attach, Inbound};
+use crate::transport::courier::outbound::{Outbound, Queue};
+use crate::transport::courier::services::Services;
+use crate::transport::links::{Connector, LinkError};
+use crate::transport::messages::Dispatch;
+
+/// What the courier is built with.
+pub struct Setup {
+    /// This node's identity, keys and counters.
+    pub endpoint: Endpoint,
+    /// The peers and their addresses.
+    pub table: Arc<ArcSwap<MemberTable>>,
+    /// Opens the connections.
+    pub connector: Arc<dyn Connector>,
+}
+
+/// The actor.
+pub struct Courier {
+    setup: Setup,
+    services: Arc<Services>,
+    outgoing: HashMap<NodeId, Link>,
+    /// Reports losses to the peer of each incoming stream. Dropping a sender closes its stream.
+    incoming: HashMap<NodeId, mpsc::Sender<()>>,
+    backoffs: Backoffs,
+}
+
+struct Link {
+    generation: Generation,
+    queue: Rc<Queue>,
+    task: SpawnHandle,
+}
+
+impl Courier {
+    /// Creates a courier that delivers to `services`.
+    pub fn new(setup: Setup, services: Services) -> Self {
+        let (outgoing, incoming, backoffs) = Default::default();
+        Self { setup, services: Arc::new(services), outgoing, incoming, backoffs }
+    }
+
+    /// Returns the queue for `to`, unless that peer is absent or in backoff.
+    fn queue(&mut self, to: &NodeId, ctx: &mut FairContext<Self>) -> Option<Rc<Queue>> {
+        let table = self.setup.table.load();
+        let peer = table.get(to).filter(|peer| peer.is_present())?;
+        if let Some(link) = self.outgoing.get(to) {
+            if link.generation == peer.generation {
+                return Some(link.queue.clone());
+            }
+            ctx.cancel_future(link.task);
+            self.outgoing.remove(to);
+            self.report_loss(to);
+        }
+        self.backoffs.may_connect(Clock.now(), to, peer.generation).then(|| self.open(peer, ctx))
+    }
+
+    fn open(&mut self, peer: &Member, ctx: &mut FairContext<Self>) -> Rc<Queue> {
+        let (node, generation, queue) = (peer.id.clone(), peer.generation, Rc::<Queue>::default());
+        let outbound = Outbound {
+            endpoint: self.setup.endpoint.clone(),
+            table: self.setup.table.clone(),
+            connector: self.setup.connector.clone(),
+            services: self.services.clone(),
+            peer: peer.clone(),
+            queue: queue.clone(),
+        };
+        let task = ctx.spawn(outbound.run().into_actor(self).map(move |end, courier, _| {
+            courier.outgoing.remove(&node);
+            let Err(error) = end else { return };
+            tracing::debug!(peer = %node, %error, "a stream for application traffic failed");
+            let is_old = matches!(error, LinkError::OldPeer);
+            let failure = if is_old { Failure::OldPeer } else { Failure::Broken };
+            courier.backoffs.fail(Clock.now(), &node, generation, failure);
+            courier.report_loss(&node);
+        }));
+        self.outgoing.insert(peer.id.clone(), Link { generation, queue: queue.clone(), task });
+        queue
+    }
+
+    /// Notifies this node's services, and also the peer, which may be waiting for replies.
+    fn report_loss(&self, peer: &NodeId) {
+        self.services.report_loss(peer);
+        if let Some(losses) = self.incoming.get(peer) {
+            // A pending report covers this loss too, and so does the end of the stream.
+            let _ = losses.try_send(());
+        }
+    }
+}
+
+impl Actor for Courier {
+    type Context = FairContext<Self>;
+}
+
+impl Handler<Dispatch> for Courier {
+    type Result = ();
+
+    fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
+        if !self.queue(&to, ctx).is_some_and(|queue| queue.push(service, payloads)) {
+            self.report_loss(&to);
+        }
+    }
+}
+
+impl Handler<Attach> for Courier {
+    type Result = Option<Inbound>;
+
+    fn handle(&mut self, Attach(peer): Attach, _: &mut Self::Context) -> Self::Result {
+        let table = self.setup.table.clone();
+        if !is_member(&table, &peer.node, peer.generation) {
+            return None;
+        }
+        let (report, losses) = mpsc::channel(1);
+        self.incoming.retain(|_, stream| !stream.is_closed());
+        // The peer has given up its older stream, whose remaining payloads would arrive out of order.
+        if self.incoming.insert(peer.node.clone(), report).is_some() {
+            self.services.report_loss(&peer.node);
+        }
+        Some(Inbound { peer, table, services: self.services.clone(), losses })
+    }
+}

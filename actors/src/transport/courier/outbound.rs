@@ -1,0 +1,133 @@
+//! The sending end of a stream of `Courier`.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_rt::task::yield_now;
+use actix_rt::time::sleep;
+use arc_swap::ArcSwap;
+use meshwork_protocol::limits::PARCEL_RECEIPT_EVERY;
+use meshwork_protocol::member::Member;
+use meshwork_protocol::transport::parcels::{Outbox, Progress};
+use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt, Service};
+use meshwork_protocol::wire::stream::StealFrame;
+use tokio::sync::Notify;
+
+use crate::membership::member_table::{MemberTable, is_member};
+use crate::runtime::clock::Clock;
+use crate::transport::channel::{Endpoint, Reader, Writer};
+use crate::transport::courier::services::Services;
+use crate::transport::links::{Connector, LinkError};
+
+/// The payloads for one peer.
+#[derive(Default)]
+pub(super) struct Queue {
+    outbox: RefCell<Outbox>,
+    wake_writer: Notify,
+}
+
+impl Queue {
+    /// Returns whether all payloads were queued.
+    pub(super) fn push(&self, service: Service, payloads: Vec<Vec<u8>>) -> bool {
+        self.wake_writer.notify_one();
+        self.outbox.borrow_mut().push(service, payloads)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.outbox.borrow().is_empty()
+    }
+}
+
+pub(super) struct Outbound {
+    pub(super) endpoint: Endpoint,
+    pub(super) table: Arc<ArcSwap<MemberTable>>,
+    pub(super) connector: Arc<dyn Connector>,
+    pub(super) services: Arc<Services>,
+    pub(super) peer: Member,
+    pub(super) queue: Rc<Queue>,
+}
+
+/// The state of one connection.
+struct Session {
+    progress: RefCell<Progress>,
+    is_closing: Cell<bool>,
+}
+
+impl Outbound {
+    /// Sends the queue until it falls idle. Without an error, the peer has received everything.
+    pub(super) async fn run(self) -> Result<(), LinkError> {
+        while !self.queue.is_empty() {
+            let mut channel = self.endpoint.dial_member(&*self.connector, &self.peer).await?;
+            if !channel.peer_version().has_parcels() {
+                return Err(LinkError::OldPeer);
+            }
+            channel.send(&StealFrame::Parcels).await?;
+            let (reader, writer) = channel.split();
+            let progress = RefCell::new(Progress::new(Clock.now()));
+            let session = Session { progress, is_closing: Cell::new(false) };
+            tokio::select! {
+                biased;
+                Err(error) = self.write(writer, &session) => return Err(error),
+                closed = self.read_receipts(reader, &session) => closed?,
+                error = self.monitor(&session) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(&self, mut writer: Writer, session: &Session) -> Result<Infallible, LinkError> {
+        let Queue { outbox, wake_writer } = &*self.queue;
+        loop {
+            let (now, is_empty) = (Clock.now(), self.queue.is_empty());
+            let is_idle = is_empty && session.progress.borrow().is_idle(now);
+            if is_idle || (writer.is_outdated() && outbox.borrow().is_between_payloads()) {
+                session.progress.borrow_mut().send(now);
+                session.is_closing.set(true);
+                writer.send(&ParcelFrame::Close).await?;
+                return pending().await;
+            }
+            if is_empty {
+                wake_writer.notified().await;
+                continue;
+            }
+            let frame = ParcelFrame::Pieces(outbox.borrow_mut().take_frame());
+            session.progress.borrow_mut().send(now);
+            writer.send(&frame).await?;
+            if !self.queue.is_empty() {
+                // Encrypting a whole backlog at once would hold up the arbiter.
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Returns when the peer has confirmed the end of the stream.
+    async fn read_receipts(&self, mut reader: Reader, session: &Session) -> Result<(), LinkError> {
+        loop {
+            let Receipt { frames, has_lost } = reader.receive().await?;
+            if has_lost {
+                self.services.report_loss(&self.peer.id);
+            }
+            session.progress.borrow_mut().confirm(Clock.now(), frames);
+            if session.is_closing.get() && session.progress.borrow().is_confirmed() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn monitor(&self, session: &Session) -> LinkError {
+        loop {
+            sleep(PARCEL_RECEIPT_EVERY).await;
+            if !is_member(&self.table, &self.peer.id, self.peer.generation) {
+                return LinkError::NoMember;
+            }
+            if session.progress.borrow().is_stalled(Clock.now()) {
+                return LinkError::ResponseTimeout;
+            }
+            // The stream may have become idle or outdated.
+            self.queue.wake_writer.notify_one();
+        }
+    }
+}

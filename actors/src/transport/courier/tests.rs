@@ -1,0 +1,204 @@
+//! Two couriers and their listeners, on loopback.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use meshwork_protocol::jobs::steal::RateLimit;
+use meshwork_protocol::limits::{PARCEL_BYTES_MAX, PARCEL_FRAME_BYTES};
+use meshwork_protocol::member::MemberState;
+use meshwork_protocol::transport::handshake::Port;
+use meshwork_protocol::wire::parcel::Service;
+use meshwork_protocol::wire::stream::StealFrame;
+use meshwork_protocol::wire::version::WireVersion;
+
+use super::*;
+use crate::jobs::steal_listener::tests::{Deque, node, present};
+use crate::jobs::steal_listener::{Recipients, StealListener};
+use crate::runtime::fair::StartFair;
+use crate::transport::channel::tests::{endpoint, keyring};
+use crate::transport::links::{Connecting, TcpConnector};
+use crate::transport::messages::{LinkLost, Parcels};
+
+/// A payload that the service never finishes handling.
+const STALL: &[u8] = b"stall";
+
+/// Passes on each payload, and `None` for a loss.
+struct Sink(mpsc::UnboundedSender<Option<Vec<u8>>>);
+
+impl Actor for Sink {
+    type Context = Context<Self>;
+}
+
+impl Handler<Parcels> for Sink {
+    type Result = ();
+
+    fn handle(&mut self, parcels: Parcels, ctx: &mut Self::Context) {
+        for payload in parcels.payloads {
+            if payload == STALL {
+                ctx.wait(std::future::pending().into_actor(self));
+            }
+            self.0.send(Some(payload)).ok();
+        }
+    }
+}
+
+impl Handler<LinkLost> for Sink {
+    type Result = ();
+
+    fn handle(&mut self, _: LinkLost, _: &mut Self::Context) {
+        self.0.send(None).ok();
+    }
+}
+
+#[derive(Default)]
+struct Dials(AtomicUsize);
+
+impl Connector for Dials {
+    fn dial(&self, to: SocketAddr) -> Connecting {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        TcpConnector.dial(to)
+    }
+}
+
+struct Node {
+    me: Member,
+    endpoint: Endpoint,
+    table: Arc<ArcSwap<MemberTable>>,
+    courier: Addr<Courier>,
+    dials: Arc<Dials>,
+    events: mpsc::UnboundedReceiver<Option<Vec<u8>>>,
+}
+
+fn bind(name: &str) -> (Member, TcpListener) {
+    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    port.set_nonblocking(true).unwrap();
+    (Member { steal: port.local_addr().unwrap(), ..present(name, 1) }, port)
+}
+
+impl Node {
+    fn start(name: &str) -> Self {
+        let ((me, port), endpoint) = (bind(name), endpoint(name, 1));
+        let (table, dials) = (Arc::<ArcSwap<MemberTable>>::default(), Arc::<Dials>::default());
+        let (sink, events) = mpsc::unbounded_channel();
+        let (sink, deque) = (Sink(sink).start(), Deque.start_fair().into_addr());
+        let services = [(Service::Actors, (sink.clone().recipient(), sink.recipient()))];
+        let setup =
+            Setup { endpoint: endpoint.clone(), table: table.clone(), connector: dials.clone() };
+        let courier = Courier::new(setup, Services(services.into())).start_fair().into_addr();
+        let (surrender, settle) = (deque.clone().recipient(), deque.recipient());
+        let to = Recipients { surrender, settle, attach: courier.clone().recipient() };
+        StealListener::new(endpoint.clone(), table.clone(), port, RateLimit::new(1), false, to)
+            .start_fair();
+        Self { me, endpoint, table, courier, dials, events }
+    }
+
+    fn knows(&self, peer: Member) {
+        self.table.store(Arc::new(MemberTable { epoch: 1, members: [peer].into() }));
+    }
+
+    fn send(&self, to: &str, payload: &[u8]) {
+        let payloads = vec![payload.to_vec()];
+        self.courier.do_send(Dispatch { to: node(to), service: Service::Actors, payloads });
+    }
+
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        let limit = std::time::Duration::from_secs(60);
+        actix_rt::time::timeout(limit, self.events.recv()).await.unwrap().unwrap()
+    }
+
+    fn dials(&self) -> usize {
+        self.dials.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Returns two nodes, with an open stream from the first to the second.
+async fn pair() -> [Node; 2] {
+    let [a, mut b] = ["a", "b"].map(Node::start);
+    a.knows(b.me.clone());
+    b.knows(a.me.clone());
+    a.send("b", &[]);
+    assert_eq!(b.next().await, Some(Vec::new()));
+    [a, b]
+}
+
+#[actix::test]
+async fn round_trips_keep_one_connection_in_each_direction() {
+    let [mut a, mut b] = pair().await;
+    let began = std::time::Instant::now();
+    for n in 0..1_000_u32 {
+        a.send("b", &n.to_le_bytes());
+        let payload = b.next().await.unwrap();
+        b.send("a", &payload);
+        assert_eq!(a.next().await.unwrap(), n.to_le_bytes());
+    }
+    println!("a round trip takes {:?}", began.elapsed() / 1_000);
+    assert_eq!((a.dials(), b.dials()), (1, 1));
+}
+
+#[actix::test]
+async fn key_rotation_under_load_loses_and_reorders_nothing() {
+    let [a, mut b] = pair().await;
+    let sizes = [1, PARCEL_BYTES_MAX, 0, PARCEL_FRAME_BYTES + 1, 300];
+    for keys in [&[1, 2][..], &[2, 1], &[2]] {
+        sizes.into_iter().for_each(|size| a.send("b", &vec![7; size]));
+        for size in sizes {
+            assert!(b.next().await == Some(vec![7; size]), "{size} bytes with keys {keys:?}");
+            [&a, &b].iter().for_each(|node| node.endpoint.keyring.store(keyring(keys)));
+        }
+        a.send("b", &[]);
+        assert_eq!(b.next().await, Some(Vec::new()));
+    }
+    assert_eq!((a.dials(), a.events.len()), (2, 0));
+}
+
+#[actix::test]
+async fn every_kind_of_loss_is_reported() {
+    let faults: [fn(&Node, &Node); 8] = [
+        |a, _| a.send("stranger", &[1]),
+        |a, _| a.send("b", &vec![0; PARCEL_BYTES_MAX + 1]),
+        |a, b| a.knows(Member { state: MemberState::Dead, ..b.me.clone() }),
+        |a, b| a.knows(Member { generation: Generation(2), ..b.me.clone() }),
+        |a, b| b.knows(Member { state: MemberState::Dead, ..a.me.clone() }),
+        |_, b| b.endpoint.keyring.store(keyring(&[2])),
+        |a, _| {
+            a.send("b", STALL);
+            a.send("b", &vec![0; 3 * PARCEL_FRAME_BYTES]);
+            a.send("b", &vec![0; 3 * PARCEL_FRAME_BYTES]);
+        },
+        // Only the way back is broken.
+        |a, b| {
+            b.knows(Member { steal: b.me.steal, ..a.me.clone() });
+            b.send("a", &[1]);
+        },
+    ];
+    let cases = faults.map(async |fault| {
+        let [mut a, b] = pair().await;
+        fault(&a, &b);
+        assert_eq!(a.next().await, None);
+    });
+    futures_util::future::join_all(cases).await;
+}
+
+#[actix::test]
+async fn payloads_of_a_stranger_are_not_delivered() {
+    let [mut a, b] = ["a", "b"].map(Node::start);
+    a.knows(b.me.clone());
+    a.send("b", &[1]);
+    assert_eq!((a.next().await, b.events.len()), (None, 0));
+}
+
+#[actix::test]
+async fn peer_of_the_previous_version_gets_one_handshake_and_no_frame() {
+    let (mut a, (member, port), mut old) = (Node::start("a"), bind("b"), endpoint("b", 1));
+    let identity = Arc::get_mut(&mut old.identity).unwrap();
+    identity.mesh = identity.mesh.with_version(WireVersion::PREVIOUS);
+    a.knows(member);
+    a.send("b", &[1]);
+    let port = tokio::net::TcpListener::from_std(port).unwrap();
+    let stream = Box::new(port.accept().await.unwrap().0);
+    let (mut channel, _) = old.respond(Port::Steal, stream, |_| true).await.unwrap();
+    assert_eq!(channel.receive::<StealFrame>().await.unwrap(), None);
+    assert_eq!(a.next().await, None);
+    a.send("b", &[2]);
+    assert_eq!((a.next().await, a.dials()), (None, 1));
+}

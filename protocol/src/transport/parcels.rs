@@ -1,0 +1,286 @@
+//! The rules of the streams that carry the traffic of applications.
+//!
+//! A stream carries payloads in one direction. The sender's [`Outbox`] packs them into frames, and the
+//! receiver's [`Inbox`] puts them together again. Nothing is sent twice. [`Progress`] detects a stalled
+//! stream from the receipts that travel back, and [`Backoffs`] spaces the attempts to connect.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::id::{Generation, NodeId};
+use crate::limits::{
+    PARCEL_BACKOFF_MAX, PARCEL_BACKOFF_MEMORY, PARCEL_BACKOFF_MIN, PARCEL_BYTES_MAX,
+    PARCEL_FRAME_BYTES, PARCEL_OLD_PEER_BACKOFF, PARCEL_PIECES_MAX, PARCEL_QUEUE_BYTES_MAX,
+    PARCEL_STREAM_IDLE, RESPONSE_TIMEOUT,
+};
+use crate::time::Instant;
+use crate::wire::parcel::{Piece, Service};
+use crate::wire::stream::StreamError;
+
+/// The memory that a queued payload takes besides its bytes.
+const ENTRY_BYTES: usize = 64;
+
+/// The payloads that wait to be sent to one peer.
+#[derive(Debug, Default)]
+pub struct Outbox {
+    queue: VecDeque<(Service, Vec<u8>)>,
+    /// The bytes of the first payload that earlier frames have carried.
+    offset: usize,
+    bytes: usize,
+}
+
+impl Outbox {
+    /// Queues the payloads that are within the limits. Returns whether all were.
+    #[must_use]
+    pub fn push(&mut self, service: Service, payloads: Vec<Vec<u8>>) -> bool {
+        let expected = self.queue.len() + payloads.len();
+        for payload in payloads {
+            let bytes = self.bytes + payload.len() + ENTRY_BYTES;
+            if payload.len() <= PARCEL_BYTES_MAX && bytes <= PARCEL_QUEUE_BYTES_MAX {
+                self.bytes = bytes;
+                self.queue.push_back((service, payload));
+            }
+        }
+        self.queue.len() == expected
+    }
+
+    /// Returns whether nothing waits.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Returns whether the stream can end here without cutting a payload.
+    pub fn is_between_payloads(&self) -> bool {
+        self.offset == 0
+    }
+
+    /// Takes the pieces of the next frame.
+    ///
+    /// Only a frame's first payload is cut, so even a busy stream is often between payloads.
+    pub fn take_frame(&mut self) -> Vec<Piece> {
+        let (mut pieces, mut room) = (Vec::new(), PARCEL_FRAME_BYTES);
+        while pieces.len() < PARCEL_PIECES_MAX
+            && let Some((service, payload)) = self.queue.front_mut()
+        {
+            let (service, rest) = (*service, &payload[self.offset..]);
+            if rest.len() > room {
+                if pieces.is_empty() {
+                    pieces.push(Piece { service, is_last: false, bytes: rest[..room].to_vec() });
+                    self.offset += room;
+                }
+                break;
+            }
+            room -= rest.len();
+            self.bytes -= payload.len() + ENTRY_BYTES;
+            payload.drain(..std::mem::take(&mut self.offset));
+            pieces.push(Piece { service, is_last: true, bytes: std::mem::take(payload) });
+            self.queue.pop_front();
+        }
+        pieces
+    }
+}
+
+/// Consecutive payloads for one service.
+pub type Run = (Service, Vec<Vec<u8>>);
+
+/// Puts the payloads of one stream together.
+#[derive(Debug, Default)]
+pub struct Inbox {
+    partial: Option<Piece>,
+}
+
+impl Inbox {
+    /// Returns the payloads that a frame completes, in order.
+    ///
+    /// # Errors
+    /// Returns an error if a payload is too large or changes its service. Close the stream then.
+    pub fn receive(&mut self, pieces: Vec<Piece>) -> Result<Vec<Run>, StreamError> {
+        let mut runs: Vec<Run> = Vec::new();
+        for mut piece in pieces {
+            if let Some(Piece { service, mut bytes, .. }) = self.partial.take() {
+                if service != piece.service {
+                    return Err(StreamError::Unexpected("a payload names two services"));
+                }
+                if bytes.len() + piece.bytes.len() > PARCEL_BYTES_MAX {
+                    return Err(StreamError::Unexpected("a payload exceeds the size limit"));
+                }
+                bytes.append(&mut piece.bytes);
+                piece.bytes = bytes;
+            }
+            match runs.last_mut() {
+                _ if !piece.is_last => self.partial = Some(piece),
+                Some((service, run)) if *service == piece.service => run.push(piece.bytes),
+                _ => runs.push((piece.service, vec![piece.bytes])),
+            }
+        }
+        Ok(runs)
+    }
+}
+
+/// The sender's view of one stream.
+#[derive(Debug)]
+pub struct Progress {
+    sent: u64,
+    sent_at: Instant,
+    confirmed: u64,
+    confirmed_at: Instant,
+}
+
+impl Progress {
+    /// Tracks a stream that was opened at `now`.
+    pub fn new(now: Instant) -> Self {
+        Self { sent: 0, sent_at: now, confirmed: 0, confirmed_at: now }
+    }
+
+    /// Counts a frame that is being written.
+    pub fn send(&mut self, now: Instant) {
+        self.sent += 1;
+        self.sent_at = now;
+    }
+
+    /// Takes a receipt. One that confirms none of the outstanding frames is no sign of health.
+    pub fn confirm(&mut self, now: Instant, frames: u64) {
+        if frames == self.sent || (self.confirmed + 1..self.sent).contains(&frames) {
+            (self.confirmed, self.confirmed_at) = (frames, now);
+        }
+    }
+
+    /// Returns whether the peer has confirmed every frame.
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed == self.sent
+    }
+
+    /// Returns whether the stream must be given up.
+    pub fn is_stalled(&self, now: Instant) -> bool {
+        now > self.confirmed_at + RESPONSE_TIMEOUT
+    }
+
+    /// Returns whether the stream is no longer worth keeping.
+    pub fn is_idle(&self, now: Instant) -> bool {
+        now >= self.sent_at + PARCEL_STREAM_IDLE
+    }
+}
+
+/// Why a stream failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It could not be opened, or it broke or stalled.
+    Broken,
+    /// The peer's wire version has no such streams.
+    OldPeer,
+}
+
+/// The peers whose streams have failed recently.
+#[derive(Debug, Default)]
+pub struct Backoffs(BTreeMap<NodeId, Backoff>);
+
+#[derive(Debug)]
+struct Backoff {
+    generation: Generation,
+    delay: Duration,
+    until: Instant,
+}
+
+impl Backoffs {
+    /// Returns whether a stream may be opened. A new generation of a peer has no backoff.
+    pub fn may_connect(&self, now: Instant, peer: &NodeId, generation: Generation) -> bool {
+        self.0.get(peer).is_none_or(|last| last.generation != generation || now >= last.until)
+    }
+
+    /// Records a failure.
+    pub fn fail(&mut self, now: Instant, peer: &NodeId, generation: Generation, failure: Failure) {
+        self.0.retain(|_, last| now < last.until + PARCEL_BACKOFF_MEMORY);
+        let delay = match (failure, self.0.get(peer).filter(|last| last.generation == generation)) {
+            (Failure::OldPeer, _) => PARCEL_OLD_PEER_BACKOFF,
+            (Failure::Broken, Some(last)) => (2 * last.delay).min(PARCEL_BACKOFF_MAX),
+            (Failure::Broken, None) => PARCEL_BACKOFF_MIN,
+        };
+        self.0.insert(peer.clone(), Backoff { generation, delay, until: now + delay });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::parcel::ParcelFrame;
+    use crate::wire::stream::{decode_frame, encode_frame};
+
+    fn at(ms: u64) -> Instant {
+        Instant::from_micros(1_000 * ms)
+    }
+
+    #[test]
+    fn payloads_of_any_size_arrive_whole_and_in_order() {
+        let sizes = [0, 1, 300, PARCEL_FRAME_BYTES, PARCEL_FRAME_BYTES + 1, 3 * PARCEL_FRAME_BYTES];
+        for seed in 0..20 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+            let (mut sent, mut received) = (Vec::new(), Vec::new());
+            while sent.len() < 30 || !outbox.is_empty() {
+                if sent.len() < 30 && rng.bool() {
+                    let service = rng.choice([Service::Actors, Service::Singletons]).unwrap();
+                    let mut payload = vec![0; rng.choice(sizes).unwrap()];
+                    rng.fill(&mut payload);
+                    assert!(outbox.push(service, vec![payload.clone()]));
+                    sent.push((service, payload));
+                    continue;
+                }
+                let frame = encode_frame(&ParcelFrame::Pieces(outbox.take_frame())).unwrap();
+                let Ok(ParcelFrame::Pieces(pieces)) = decode_frame(&frame[4..]) else { panic!() };
+                for (service, run) in inbox.receive(pieces).unwrap() {
+                    received.extend(run.into_iter().map(|payload| (service, payload)));
+                }
+                assert_eq!(outbox.is_between_payloads(), inbox.partial.is_none(), "seed {seed}");
+            }
+            assert!(sent == received && outbox.bytes == 0, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn outbox_bounds_large_and_empty_payloads() {
+        let mut outbox = Outbox::default();
+        assert!(!outbox.push(Service::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]));
+        assert!(outbox.is_empty());
+        let room = PARCEL_QUEUE_BYTES_MAX / ENTRY_BYTES;
+        assert!(outbox.push(Service::Actors, vec![Vec::new(); room]));
+        assert!(!outbox.push(Service::Actors, vec![Vec::new()]));
+        assert_eq!(outbox.take_frame().len(), PARCEL_PIECES_MAX);
+        assert!(outbox.push(Service::Actors, vec![Vec::new()]));
+    }
+
+    #[test]
+    fn inbox_refuses_oversized_and_mixed_payloads() {
+        let piece = |service, len| Piece { service, is_last: false, bytes: vec![0; len] };
+        for next in [piece(Service::Actors, 1), piece(Service::Singletons, 0)] {
+            let mut inbox = Inbox::default();
+            let quarters = vec![piece(Service::Actors, PARCEL_BYTES_MAX / 4); 4];
+            assert_eq!(inbox.receive(quarters), Ok(Vec::new()));
+            assert!(inbox.receive(vec![next]).is_err());
+        }
+    }
+
+    #[test]
+    fn only_receipts_that_keep_up_prevent_a_stall() {
+        for (sent, frames, is_stalled) in [(0, 0, false), (2, 1, false), (2, 0, true), (2, 3, true)]
+        {
+            let mut progress = Progress::new(at(0));
+            (0..sent).for_each(|_| progress.send(at(0)));
+            progress.confirm(at(1_000), frames);
+            assert_eq!(progress.is_stalled(at(3_000)), is_stalled, "{frames} of {sent}");
+            assert!(progress.is_stalled(at(3_001)));
+        }
+    }
+
+    #[test]
+    fn backoff_doubles_until_the_peer_restarts_or_recovers() {
+        let (mut backoffs, peer, mut now) = (Backoffs::default(), NodeId::new("b").unwrap(), 0);
+        let doubling = [50, 100, 200, 400, 800, 1_000, 1_000].map(|delay| (0, delay));
+        for (healthy, delay) in doubling.into_iter().chain([(10_000, 50)]) {
+            backoffs.fail(at(now + healthy), &peer, Generation(1), Failure::Broken);
+            now += healthy + delay;
+            assert!(!backoffs.may_connect(at(now - 1), &peer, Generation(1)));
+            assert!(backoffs.may_connect(at(now - 1), &peer, Generation(2)));
+            assert!(backoffs.may_connect(at(now), &peer, Generation(1)));
+        }
+    }
+}
