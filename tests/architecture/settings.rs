@@ -10,7 +10,7 @@ use syn::{ImplItem, Item, Type, Visibility};
 use crate::sources::texts;
 
 /// Methods of the builder that set nothing which a text could say, or the same as another.
-const NO_SETTINGS: [(&str, &str); 33] = [
+const NO_SETTINGS: [(&str, &str); 34] = [
     ("data", "a value of the program"),
     ("wire_versions_ahead", "hidden, for upgrade tests"),
     ("data_later", "a type"),
@@ -19,6 +19,7 @@ const NO_SETTINGS: [(&str, &str); 33] = [
     ("actor_with", "code of the program"),
     ("job_chunked", "code of the program"),
     ("singleton", "code of the program"),
+    ("singleton_with", "code of the program"),
     ("wrap", "code of the program"),
     ("job_named", "a handler"),
     ("status_socket", "of embedded nodes; the binary has --socket"),

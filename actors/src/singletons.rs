@@ -1,0 +1,180 @@
+//! `SingletonRouter` runs this node's singletons, and carries calls to them on any node.
+//!
+//! It owns this node's unanswered calls, and a [`Host`] task for each singleton.
+//! It receives [`CallSingleton`] from callers, and [`Parcels`] and
+//! [`LinkLost`] from the courier. It sends [`Dispatch`] to the courier, reads the singletons' records, and
+//! passes requests to their hosts on this node. If it dies, the node stops.
+
+pub mod host;
+pub mod instance;
+pub mod messages;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use actix::prelude::*;
+use actix_rt::ArbiterHandle;
+use arc_swap::ArcSwap;
+use meshwork_protocol::durable::singleton::Holder;
+use meshwork_protocol::durable::singleton::calls::{Calls, Effect, Input, SingletonError, locate};
+use meshwork_protocol::durable::singleton::limits::CALLS_MAX;
+use meshwork_protocol::durable::singleton::wire::{Payload, Reply, Request};
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::member::Member;
+use meshwork_protocol::store::turns::ReadTurn;
+use meshwork_protocol::wire::codec;
+use meshwork_protocol::wire::parcel::Service;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::membership::member_table::MemberTable;
+use crate::runtime::driver::{Carrier, Driver};
+use crate::runtime::fair::FairContext;
+use crate::singletons::host::Host;
+use crate::singletons::messages::{AwaitSingletons, CallSingleton, Caller, Incoming};
+use crate::store::messages::{AskStore, Call};
+use crate::transport::messages::{Dispatch, LinkLost, Parcels};
+
+/// What the router is built with.
+pub struct Setup {
+    /// This node.
+    pub me: NodeId,
+    /// The nodes that can be called.
+    pub table: Arc<ArcSwap<MemberTable>>,
+    /// `Courier`.
+    pub dispatch: Recipient<Dispatch>,
+    /// The store.
+    pub read: Recipient<Call<ReadTurn>>,
+}
+
+impl Setup {
+    fn is_live(&self, node: &NodeId) -> bool {
+        *node == self.me || self.table.load().get(node).is_some_and(Member::is_present)
+    }
+}
+
+/// The actor.
+pub struct SingletonRouter {
+    driver: Driver<Calls<Caller>>,
+    setup: Setup,
+    /// The queue of each host, by name. Dropping it ends the host.
+    hosts: HashMap<String, mpsc::Sender<Incoming>>,
+}
+
+impl SingletonRouter {
+    /// Creates a router, and starts each host on its arbiter.
+    pub fn new(setup: Setup, hosts: Vec<(Host, ArbiterHandle)>) -> Self {
+        let hosts = hosts.into_iter().map(|(host, arbiter)| {
+            let (name, (queue, requests)) = (host.name.clone(), mpsc::channel(CALLS_MAX));
+            arbiter.spawn_fn(move || drop(actix_rt::spawn(host.run(requests))));
+            (name, queue)
+        });
+        Self { driver: Driver::new(Calls::new(fastrand::u64(..))), setup, hosts: hosts.collect() }
+    }
+
+    fn send(&mut self, to: NodeId, payload: Payload, ctx: &mut FairContext<Self>) {
+        if to == self.setup.me {
+            return self.receive(to, payload, ctx);
+        }
+        let payloads = vec![codec::encode(&payload)];
+        self.setup.dispatch.do_send(Dispatch { to, service: Service::Singletons, payloads });
+    }
+
+    fn receive(&mut self, from: NodeId, payload: Payload, ctx: &mut FairContext<Self>) {
+        match payload {
+            Payload::Reply(id, reply) => self.input(Input::Replied(from, id, reply), ctx),
+            Payload::Request(id, request) => {
+                let reply = self.deliver(request).into_actor(self);
+                ctx.spawn(reply.map(move |reply, router, ctx| {
+                    router.send(from, Payload::Reply(id, reply), ctx);
+                }));
+            }
+        }
+    }
+
+    fn deliver(&self, request: Request) -> impl Future<Output = Reply> + use<> {
+        let (sender, reply) = oneshot::channel();
+        let host = self.hosts.get(&request.singleton);
+        let queued = host.map(|host| host.try_send((request, sender)));
+        async move {
+            match queued {
+                Some(Ok(())) => reply.await.unwrap_or(Reply::Interrupted),
+                Some(Err(TrySendError::Full(_))) => Reply::Overloaded,
+                Some(Err(TrySendError::Closed(_))) | None => Reply::NotHere,
+            }
+        }
+    }
+}
+
+impl Carrier for SingletonRouter {
+    type Machine = Calls<Caller>;
+
+    fn driver(&mut self) -> &mut Driver<Self::Machine> {
+        &mut self.driver
+    }
+
+    fn carry(&mut self, effect: Effect<Caller>, ctx: &mut FairContext<Self>) {
+        match effect {
+            Effect::Locate(name) => {
+                let read = self.setup.read.call(ReadTurn::state(Holder::key(&name)));
+                ctx.spawn(read.into_actor(self).map(move |read, router, ctx| {
+                    let location = read
+                        .and_then(|(state, _)| Holder::decode(&state))
+                        .map_err(SingletonError::Store)
+                        .and_then(|holder| locate(&name, holder, |it| router.setup.is_live(it)));
+                    router.input(Input::Located(name, location), ctx);
+                }));
+            }
+            Effect::Send(to, id, request) => self.send(to, Payload::Request(id, request), ctx),
+            // The caller may have stopped waiting.
+            Effect::Answer(caller, result) => drop(caller.send(result)),
+        }
+    }
+}
+
+impl Actor for SingletonRouter {
+    type Context = FairContext<Self>;
+}
+
+impl Handler<CallSingleton> for SingletonRouter {
+    type Result = ();
+
+    fn handle(&mut self, CallSingleton(caller, request): CallSingleton, ctx: &mut Self::Context) {
+        self.driver.machine_mut().check_location(&request.singleton, |it| self.setup.is_live(it));
+        self.input(Input::Call(caller, request), ctx);
+    }
+}
+
+impl Handler<AwaitSingletons> for SingletonRouter {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: AwaitSingletons, _: &mut Self::Context) -> Self::Result {
+        let hosts = self.hosts.clone();
+        Box::pin(async move {
+            for host in hosts.into_values() {
+                host.closed().await;
+            }
+        })
+    }
+}
+
+impl Handler<Parcels> for SingletonRouter {
+    type Result = ();
+
+    fn handle(&mut self, Parcels { from, payloads }: Parcels, ctx: &mut Self::Context) {
+        for bytes in payloads {
+            match Payload::decode(&bytes) {
+                Ok(payload) => self.receive(from.clone(), payload, ctx),
+                Err(error) => tracing::debug!(%from, %error, "dropped a payload for singletons"),
+            }
+        }
+    }
+}
+
+impl Handler<LinkLost> for SingletonRouter {
+    type Result = ();
+
+    fn handle(&mut self, LinkLost(node): LinkLost, ctx: &mut Self::Context) {
+        self.input(Input::LinkLost(node), ctx);
+    }
+}

@@ -1,0 +1,220 @@
+//! The task that drives one singleton's [`Candidate`] and polls its actor, on a handlers' arbiter.
+//!
+//! The actor is polled only while the lease in its record is valid, and other nodes take over only
+//! after that lease has ended.
+
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use actix::Recipient;
+use actix_rt::time::{sleep, timeout};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use meshwork_protocol::durable::singleton::Holder;
+use meshwork_protocol::durable::singleton::candidate::{Candidate, Config, Effect, Input, Reading};
+use meshwork_protocol::durable::singleton::limits::{CALLS_MAX, LEASE_CHECK_EVERY};
+use meshwork_protocol::durable::singleton::wire::Reply;
+use meshwork_protocol::id::Generation;
+use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::LeaseOf;
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State};
+use meshwork_protocol::time::Instant;
+use tokio::sync::{mpsc, watch};
+
+use crate::runtime::clock::{Clock, unix_ms};
+use crate::runtime::guard::guarded;
+use crate::runtime::identity::Identity;
+use crate::singletons::instance::Instance;
+use crate::singletons::messages::Incoming;
+use crate::store::messages::{AskStore, Call};
+
+/// The store, by what a host requests of it.
+#[derive(Clone)]
+pub struct StoreRecipients {
+    /// Reads the record.
+    pub read: Recipient<Call<ReadTurn>>,
+    /// Replaces the record.
+    pub commit: Recipient<Call<CommitTurn>>,
+    /// Reads the holder's lease.
+    pub lease_of: Recipient<Call<LeaseOf>>,
+}
+
+/// One singleton on one node.
+pub struct Host {
+    /// The singleton's name.
+    pub name: String,
+    /// Creates the actor from its fencing token.
+    pub create: Box<dyn Fn(u64) -> Box<dyn Instance> + Send>,
+    /// The settings of its candidate.
+    pub config: Config,
+    /// This node's lease.
+    pub identity: Arc<Identity>,
+    /// The store.
+    pub store: StoreRecipients,
+    /// The deadline of the drain, once it is requested.
+    pub shutdown: watch::Receiver<Option<Instant>>,
+}
+
+/// One start of the actor.
+struct Run {
+    generation: Generation,
+    token: u64,
+    /// Created by the first poll, so that its constructor also runs under the lease.
+    actor: Option<Box<dyn Instance>>,
+}
+
+type Replies = FuturesUnordered<LocalBoxFuture<'static, ()>>;
+
+impl Host {
+    /// Competes for the singleton until the node drains, and then stops and releases it.
+    ///
+    /// `requests` is closed when this returns. If its sender is dropped first, the node has failed.
+    pub(super) async fn run(self, mut requests: mpsc::Receiver<Incoming>) {
+        let mut candidate = Candidate::new(self.config.clone());
+        let (mut run, mut deadline) = (None::<Run>, None::<Instant>);
+        let (mut state, mut replies) = (State::default(), Replies::new());
+        let mut reads = FuturesUnordered::new();
+        let mut writes = FuturesUnordered::new();
+        let mut shutdown = self.shutdown.clone();
+        shutdown.mark_changed();
+        'compete: loop {
+            candidate.handle_timeout(Clock.now());
+            while let Some(effect) = candidate.poll_effect() {
+                match effect {
+                    Effect::Read => reads.push(self.read()),
+                    Effect::Write(holder) => writes.push(self.write(&state, &holder)),
+                    Effect::Start(generation, token) => {
+                        run = Some(Run { generation, token, actor: None });
+                    }
+                    Effect::Stop if let Some(Run { actor: Some(actor), .. }) = &mut run => {
+                        actor.stop();
+                    }
+                    Effect::Stop | Effect::Abort => {
+                        run = None;
+                        candidate.handle(Clock.now(), Input::Ended(None));
+                    }
+                    Effect::Halted(crashes) => self.log_halt(crashes),
+                    Effect::Done => break 'compete,
+                }
+            }
+            let check_at = run.as_ref().map(|_| Clock.now() + LEASE_CHECK_EVERY);
+            let input = tokio::select! {
+                biased;
+                Some(()) = replies.next() => continue,
+                error = poll_fn(|cx| self.poll_actor(run.as_mut(), deadline, cx)) => {
+                    run = None;
+                    Input::Ended(error)
+                }
+                Ok(()) = shutdown.changed() => {
+                    deadline = *shutdown.borrow_and_update();
+                    if deadline.is_none() {
+                        continue;
+                    }
+                    Input::Drain
+                }
+                Some(read) = reads.next() => Input::Read(read.map(|(read, reading)| {
+                    state = read;
+                    Box::new(reading)
+                })),
+                Some(is_committed) = writes.next() => Input::Written(is_committed),
+                incoming = requests.recv() => {
+                    let Some(incoming) = incoming else { return };
+                    let open = run.as_ref().filter(|_| deadline.is_none());
+                    accept(incoming, open.and_then(|run| run.actor.as_deref()), &replies);
+                    continue;
+                }
+                () = sleep_until(check_at.or(candidate.poll_timeout())) => continue,
+            };
+            candidate.handle(Clock.now(), input);
+        }
+        requests.close();
+        while let Ok(incoming) = requests.try_recv() {
+            accept(incoming, None, &replies);
+        }
+    }
+
+    /// Completes when the run is over, with the reason if the actor has ended it.
+    fn poll_actor(
+        &self,
+        run: Option<&mut Run>,
+        deadline: Option<Instant>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<String>> {
+        let (Some(run), now) = (run, Clock.now()) else { return Poll::Pending };
+        if !self.identity.lease_holds(run.generation, now) || deadline.is_some_and(|at| at <= now) {
+            return Poll::Ready(None);
+        }
+        let Err(panic) = ready!(self.create_and_poll(run, cx)) else {
+            tracing::info!(singleton = self.name, "a singleton has stopped");
+            return Poll::Ready(Some("the actor stopped by itself".into()));
+        };
+        tracing::error!(
+            singleton = self.name,
+            panic,
+            runbook = "docs/RUNBOOK.md#failing-singleton",
+            "a singleton panicked; starting it again",
+        );
+        Poll::Ready(Some(format!("the actor panicked: {panic}")))
+    }
+
+    fn create_and_poll(&self, run: &mut Run, cx: &mut Context<'_>) -> Poll<Result<(), String>> {
+        if let Some(actor) = &mut run.actor {
+            return actor.poll(cx);
+        }
+        let token = run.token;
+        tracing::info!(singleton = self.name, token, "starting a singleton on this node");
+        run.actor.insert(guarded(|| (self.create)(token))?).poll(cx)
+    }
+
+    /// Ignores the errors of the store, which the lease keeper reports.
+    async fn read(&self) -> Option<(State, Reading)> {
+        let (state, _) =
+            self.store.read.call(ReadTurn::state(Holder::key(&self.name))).await.ok()?;
+        let holder = Holder::decode(&state).ok()?;
+        let lease = match holder.lease.clone() {
+            Some((node, _)) => self.store.lease_of.call(LeaseOf { node }).await.ok()?,
+            None => None,
+        };
+        let generation = self.identity.generation();
+        let reading = Reading { holder, lease, generation, unix_ms: unix_ms() };
+        self.identity.lease_holds(generation, Clock.now()).then_some((state, reading))
+    }
+
+    fn write(&self, old: &State, holder: &Holder) -> impl Future<Output = bool> + use<> {
+        let new = holder.encode(old, fastrand::i64(..));
+        let change = Some((Holder::key(&self.name), old.version, new));
+        let committed = self.store.commit.call(CommitTurn { change, ..CommitTurn::default() });
+        committed.map(|committed| matches!(committed, Ok(Committed::Done { .. })))
+    }
+
+    fn log_halt(&self, crashes: usize) {
+        tracing::error!(
+            singleton = self.name,
+            crashes,
+            runbook = "docs/RUNBOOK.md#failing-singleton",
+            "a singleton is halted because the nodes that ran it kept crashing",
+        );
+    }
+}
+
+/// Passes a request to the actor, or refuses it. Only a router that has stopped misses the reply.
+fn accept((request, router): Incoming, actor: Option<&dyn Instance>, replies: &Replies) {
+    match actor {
+        None => drop(router.send(Reply::NotHere)),
+        Some(_) if replies.len() >= CALLS_MAX => drop(router.send(Reply::Overloaded)),
+        Some(actor) => {
+            let reply = timeout(request.timeout(), actor.call(request));
+            replies
+                .push(Box::pin(reply.map(|it| drop(router.send(it.unwrap_or(Reply::TimedOut))))));
+        }
+    }
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => sleep(at.saturating_since(Clock.now())).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,22 @@
+//! The messages of `SingletonRouter` and of the singletons' hosts.
+
+use actix::prelude::*;
+use meshwork_protocol::durable::singleton::calls::SingletonError;
+use meshwork_protocol::durable::singleton::wire::{Reply, Request};
+use tokio::sync::oneshot;
+
+/// Takes the JSON of a call's reply.
+pub type Caller = oneshot::Sender<Result<String, SingletonError>>;
+
+/// Calls a singleton on any node.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct CallSingleton(pub Caller, pub Request);
+
+/// Waits until a draining node has stopped and released its singletons.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct AwaitSingletons;
+
+/// A request for the host of a singleton on this node, and the channel for its reply.
+pub type Incoming = (Request, oneshot::Sender<Reply>);

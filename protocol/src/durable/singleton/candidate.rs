@@ -1,0 +1,277 @@
+//! Decides when one node starts, stops and releases one singleton.
+//!
+//! The candidate reads the record, works out what it should be, and writes that if it differs. It
+//! repeats this after every write, so a conflict or a lost reply needs no rule of its own.
+//!
+//! A lease that ends under the actor counts as a crash. If its process turns out to be alive, it was
+//! only paused or cut off, and withdraws the charge itself.
+
+use std::collections::VecDeque;
+
+use super::holder::Holder;
+use super::limits::{
+    CRASHES_FORGOTTEN_AFTER, FAILURES_FORGOTTEN_AFTER, POLL_EVERY, RELEASE_WAIT_MAX, VERIFY_EVERY,
+};
+use crate::id::{Generation, NodeId, Owner};
+use crate::machine::Machine;
+use crate::store::LeaseRow;
+use crate::time::Instant;
+
+/// The settings of a candidate.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node, with the first generation of its process.
+    pub first: Owner,
+    /// The number of crashes in a row that halt the singleton.
+    pub crash_budget: usize,
+    /// The revision of the actor's code on this node.
+    pub revision: u32,
+}
+
+/// The result of [`Effect::Read`].
+#[derive(Clone, Debug)]
+pub struct Reading {
+    /// The record.
+    pub holder: Holder,
+    /// The newest lease of the record's node, read after the record.
+    pub lease: Option<LeaseRow>,
+    /// This node's generation.
+    pub generation: Generation,
+    /// The wall-clock time.
+    pub unix_ms: u64,
+}
+
+/// An event for a candidate.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The record was read. `None` if the store failed or this node has no valid lease.
+    Read(Option<Box<Reading>>),
+    /// Whether the write is known to be committed.
+    Written(bool),
+    /// The actor is gone, with the reason if it has panicked or stopped by itself.
+    Ended(Option<String>),
+    /// The node shuts down.
+    Drain,
+}
+
+/// A request of a candidate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Read the record.
+    Read,
+    /// Replace the record, unless it has changed since the latest read.
+    Write(Holder),
+    /// Create the actor with this token, and poll it only while this generation's lease is valid.
+    Start(Generation, u64),
+    /// Ask the actor to stop.
+    Stop,
+    /// Drop the actor.
+    Abort,
+    /// Log that the singleton is halted after this many crashes.
+    Halted(usize),
+    /// The drain is complete.
+    Done,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Waiting(Instant),
+    Reading,
+    /// Holds the effect that follows the commit.
+    Writing(Option<Effect>),
+    Done,
+}
+
+/// One node's part in running one singleton.
+#[derive(Debug)]
+pub struct Candidate {
+    config: Config,
+    phase: Phase,
+    /// The token and the start time of the actor on this node.
+    running: Option<(u64, Instant)>,
+    /// The token and the reason of this node's latest failure.
+    failure: Option<(u64, String)>,
+    /// The token of the free record, and when this node first saw it free.
+    free_since: Option<(u64, Instant)>,
+    /// Set by a drain: when to give up the release, once the actor is gone.
+    release_by: Option<Instant>,
+    effects: VecDeque<Effect>,
+}
+
+impl Candidate {
+    /// Creates a candidate that reads the record at once.
+    pub fn new(config: Config) -> Self {
+        let (running, failure, free_since, release_by) = Default::default();
+        let effects = [Effect::Read].into();
+        Self { config, phase: Phase::Reading, running, failure, free_since, release_by, effects }
+    }
+
+    fn is_draining(&self) -> bool {
+        self.release_by.is_some()
+    }
+
+    fn enter(&mut self, phase: Phase, effect: Effect) {
+        self.phase = phase;
+        self.effects.push_back(effect);
+    }
+
+    fn reconcile(&mut self, now: Instant, reading: &Reading) {
+        let mut next = reading.holder.clone();
+        let mut then = None;
+        let mut read_at = now + POLL_EVERY;
+        if let Some((token, since)) = self.running {
+            read_at = now + VERIFY_EVERY;
+            if next.token == token && next.lease.as_ref().is_some_and(|it| self.is_own(it, reading))
+            {
+                next.is_stopping = self.is_draining();
+                if now >= since + CRASHES_FORGOTTEN_AFTER {
+                    next.resume();
+                } else if now >= since + FAILURES_FORGOTTEN_AFTER {
+                    next.forget_failures();
+                }
+            } else {
+                self.effects.push_back(Effect::Abort);
+            }
+        } else {
+            self.settle(&mut next, reading);
+            match self.start_time(now, &next, reading.unix_ms) {
+                Some(at) if at <= now => then = Some(self.acquire(&mut next, reading)),
+                Some(at) => read_at = read_at.min(at),
+                None if next.is_halted() && !reading.holder.is_halted() => {
+                    then = Some(Effect::Halted(next.crashes.len()));
+                }
+                None => {}
+            }
+        }
+        if next != reading.holder {
+            self.enter(Phase::Writing(then), Effect::Write(next));
+        } else if self.is_draining() && self.running.is_none() {
+            self.enter(Phase::Done, Effect::Done);
+        } else {
+            self.phase = Phase::Waiting(read_at);
+        }
+    }
+
+    /// Returns whether this process has held the lease.
+    fn is_own(&self, (node, generation): &(NodeId, Generation), reading: &Reading) -> bool {
+        let first = &self.config.first;
+        *node == first.node && (first.generation..=reading.generation).contains(generation)
+    }
+
+    /// Records how the latest run has ended, if it has. No actor runs on this node.
+    fn settle(&self, next: &mut Holder, reading: &Reading) {
+        next.crashes.retain(|lease| !self.is_own(lease, reading));
+        if next.crashes.last() != reading.holder.crashes.last()
+            || next.crashes.len() < self.config.crash_budget.min(reading.holder.crashes.len())
+        {
+            next.halted_until_ms = None;
+        }
+        let Some(lease) = &reading.holder.lease else { return };
+        if self.is_own(lease, reading) {
+            match &self.failure {
+                Some((token, error)) if *token == next.token => {
+                    next.charge_failure(&lease.0, error);
+                }
+                _ if self.is_draining() => next.resume(),
+                _ => {}
+            }
+        } else if reading
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.owner.generation == lease.1 && !it.reaped)
+        {
+            return;
+        } else if !next.is_stopping {
+            next.charge_crash(self.config.crash_budget, reading.unix_ms);
+        }
+        next.release();
+    }
+
+    /// Returns when this node may start the actor, unless more than a backoff prevents it.
+    fn start_time(&mut self, now: Instant, holder: &Holder, unix_ms: u64) -> Option<Instant> {
+        if holder.lease.is_some() || self.is_draining() {
+            return None;
+        }
+        if self.config.revision > holder.revision {
+            return Some(now);
+        }
+        if holder.halted_until_ms.is_some_and(|until| unix_ms < until) {
+            return None;
+        }
+        self.free_since.take_if(|(token, _)| *token != holder.token);
+        let (_, since) = *self.free_since.get_or_insert((holder.token, now));
+        Some(since + holder.backoff(&self.config.first.node))
+    }
+
+    fn acquire(&self, next: &mut Holder, reading: &Reading) -> Effect {
+        next.lease = Some((self.config.first.node.clone(), reading.generation));
+        // The time makes the token grow even if the database has lost the latest record.
+        next.token = next.token.saturating_add(1).max(reading.unix_ms);
+        (next.revision, next.halted_until_ms) = (self.config.revision, None);
+        Effect::Start(reading.generation, next.token)
+    }
+
+    fn committed(&mut self, now: Instant) {
+        if let Phase::Writing(Some(then)) = std::mem::replace(&mut self.phase, Phase::Waiting(now))
+        {
+            if let Effect::Start(_, token) = then {
+                if self.is_draining() {
+                    return;
+                }
+                self.running = Some((token, now));
+            }
+            self.effects.push_back(then);
+        }
+    }
+
+    fn give_up_at(&self) -> Option<Instant> {
+        self.release_by.filter(|_| self.running.is_none() && !matches!(self.phase, Phase::Done))
+    }
+}
+
+impl Machine for Candidate {
+    type Input = Input;
+    type Effect = Effect;
+
+    fn handle(&mut self, now: Instant, input: Input) {
+        match input {
+            _ if matches!(self.phase, Phase::Done) => return,
+            Input::Read(Some(reading)) => return self.reconcile(now, &reading),
+            Input::Read(None) | Input::Written(false) => {
+                self.phase = Phase::Waiting(now + POLL_EVERY);
+                return;
+            }
+            Input::Written(true) => self.committed(now),
+            Input::Ended(error) => {
+                let token = self.running.take().map(|(token, _)| token);
+                self.failure = token.zip(error).filter(|_| !self.is_draining());
+                self.release_by = self.release_by.map(|_| now + RELEASE_WAIT_MAX);
+            }
+            Input::Drain if self.is_draining() => return,
+            Input::Drain => {
+                self.release_by = Some(now + RELEASE_WAIT_MAX);
+                self.effects.extend(self.running.map(|_| Effect::Stop));
+            }
+        }
+        if matches!(self.phase, Phase::Waiting(_)) {
+            self.enter(Phase::Reading, Effect::Read);
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        if self.give_up_at().is_some_and(|at| at <= now) {
+            self.enter(Phase::Done, Effect::Done);
+        } else if matches!(self.phase, Phase::Waiting(at) if at <= now) {
+            self.enter(Phase::Reading, Effect::Read);
+        }
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let read_at = if let Phase::Waiting(at) = self.phase { Some(at) } else { None };
+        read_at.into_iter().chain(self.give_up_at()).min()
+    }
+}

@@ -1,0 +1,120 @@
+//! The stored record of a singleton.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::{
+    BACKOFF_MAX, ERROR_BYTES_MAX, FAILED_NODES_MAX, FAILURES_NOTABLE, HALT_MIN, HALT_STEPS_MAX,
+    POLL_EVERY,
+};
+use crate::id::{Generation, NodeId, Tenant};
+use crate::store::turns::{State, StateKey};
+use crate::store::{StoreError, StoreResult};
+
+/// The stored record of a singleton. It is replaced by a compare-and-set.
+///
+/// Nodes of version 0.1.2 read and write only `lease` and `token`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Holder {
+    /// The lease under which the actor runs, unless its node has released it.
+    pub lease: Option<(NodeId, Generation)>,
+    /// The fencing token of the latest start.
+    pub token: u64,
+    /// The revision of the code of the latest start.
+    pub revision: u32,
+    /// Whether the node drains. A kill then does not count as a crash.
+    pub is_stopping: bool,
+    /// The leases that have ended under the actor in a row, oldest first.
+    pub crashes: Vec<(NodeId, Generation)>,
+    /// The wall-clock time of the next start, if the crash budget is used up.
+    pub halted_until_ms: Option<u64>,
+    /// How many times in a row the actor has panicked or stopped by itself.
+    pub failures: u32,
+    /// The nodes of those failures, with the most recent one last.
+    pub failed_on: Vec<NodeId>,
+    /// The reason for the latest of those failures.
+    pub error: Option<String>,
+}
+
+impl Holder {
+    /// The start of every record's key. No address of an actor has a space before its first slash.
+    pub const KEY_PREFIX: &str = "singleton ";
+
+    /// Returns the key of the record of the singleton `name`.
+    pub fn key(name: &str) -> StateKey {
+        let key = format!("{}{name}", Self::KEY_PREFIX).into();
+        StateKey { tenant: Tenant::default_tenant(), key }
+    }
+
+    /// Decodes a record. A singleton that has never started has the default one.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unusable`] if the state is not a singleton's record.
+    pub fn decode(state: &State) -> StoreResult<Self> {
+        serde_json::from_str(state.record.as_deref().unwrap_or("{}")).map_err(|error| {
+            StoreError::Unusable(format!("the record of a singleton is damaged: {error}"))
+        })
+    }
+
+    /// Returns the state that replaces `old` with this record.
+    pub fn encode(&self, old: &State, random: i64) -> State {
+        old.with(Some(serde_json::json!(self).to_string().into()), random)
+    }
+
+    /// Returns whether the crash budget keeps the singleton from running.
+    pub fn is_halted(&self) -> bool {
+        self.halted_until_ms.is_some()
+    }
+
+    /// Returns whether restarts have not helped so far.
+    pub fn is_failing(&self) -> bool {
+        self.failures >= FAILURES_NOTABLE
+    }
+
+    /// Forgets all crashes and failures, which ends a halt or a backoff.
+    pub fn resume(&mut self) {
+        self.crashes.clear();
+        self.halted_until_ms = None;
+        self.forget_failures();
+    }
+
+    pub(super) fn forget_failures(&mut self) {
+        (self.failures, self.failed_on, self.error) = (0, Vec::new(), None);
+    }
+
+    pub(super) fn release(&mut self) {
+        (self.lease, self.is_stopping) = (None, false);
+    }
+
+    pub(super) fn charge_failure(&mut self, node: &NodeId, error: &str) {
+        self.failures = self.failures.saturating_add(1);
+        self.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into());
+        self.failed_on.retain(|other| other != node);
+        self.failed_on.push(node.clone());
+        keep_last(&mut self.failed_on, FAILED_NODES_MAX);
+    }
+
+    pub(super) fn charge_crash(&mut self, budget: usize, unix_ms: u64) {
+        self.crashes.extend(self.lease.clone());
+        keep_last(&mut self.crashes, budget.saturating_add(HALT_STEPS_MAX));
+        let steps = self.crashes.len().checked_sub(budget);
+        self.halted_until_ms = steps.map(|n| unix_ms + ((HALT_MIN.as_millis() as u64) << (2 * n)));
+    }
+
+    /// Returns how long `node` waits after it has found the singleton free.
+    ///
+    /// From the second failure on, the nodes go in the order of their latest failures. Two polls lie
+    /// between them, because they notice the failure up to one poll apart.
+    pub(super) fn backoff(&self, node: &NodeId) -> Duration {
+        let Some(repeats) = self.failures.checked_sub(1) else { return Duration::ZERO };
+        let place = self.failed_on.iter().position(|it| it == node).filter(|_| repeats > 0);
+        let turn = POLL_EVERY * place.map_or(0, |place| 2 * (place as u32 + 1));
+        (POLL_EVERY * 2_u32.saturating_pow(repeats)).min(BACKOFF_MAX) + turn
+    }
+}
+
+fn keep_last<T>(list: &mut Vec<T>, max: usize) {
+    list.drain(..list.len().saturating_sub(max));
+}

@@ -1,0 +1,53 @@
+//! The limits and timing constants of singletons, each with the reason for its value.
+
+use std::time::Duration;
+
+/// How often a node checks whether a singleton is free. It is also the first backoff after a failure.
+pub const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// How often the holder reads its own record. Only a lost commit can take the record from it.
+pub const VERIFY_EVERY: Duration = Duration::from_secs(5);
+
+/// How often the lease of an idle actor is checked, so that its connections close soon after a loss.
+pub const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The longest backoff between two starts, and so the longest outage after the cause is fixed.
+pub const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// The run time after which failures are forgotten. It exceeds the usual timeouts for connecting.
+pub const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
+/// The number of failures in a row from which a singleton needs attention. It has tried other nodes by then.
+pub const FAILURES_NOTABLE: u32 = 5;
+
+/// The number of nodes with recent failures that a record lists. Each adds a second to the longest wait.
+pub const FAILED_NODES_MAX: usize = 8;
+
+/// The maximum length of the error in a record, which every candidate reads twice per second.
+pub const ERROR_BYTES_MAX: usize = 512;
+
+/// The run time after which crashes are forgotten. A crashed node has normally restarted by then, so
+/// rarer crashes cannot take a mesh down.
+pub const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+
+/// How long the first halt lasts. It is short, because the crashes may have had another cause.
+pub const HALT_MIN: Duration = Duration::from_secs(60);
+
+/// How many times a halt is quadrupled. At 17 hours, a culprit costs about one crash per day.
+pub const HALT_STEPS_MAX: usize = 5;
+
+/// How long a draining node tries to release a singleton. The end of its lease also releases it.
+pub const RELEASE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The default timeout of a call. It covers a takeover after a crash, with the default lease term.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum number of unanswered calls from one node, and to one singleton. A singleton has one
+/// thread, so more would only wait.
+pub const CALLS_MAX: usize = 1_024;
+
+/// The maximum size of a message or reply, in bytes of JSON. It equals that of a job's arguments.
+pub const MESSAGE_BYTES_MAX: usize = crate::limits::ARGUMENT_BYTES_MAX;
+
+/// How often a node with waiting calls reads where a singleton runs. This adds little to a takeover.
+pub const LOCATE_EVERY: Duration = Duration::from_millis(100);
