@@ -140,6 +140,21 @@ pub const TASK_UNITS: usize = 64;
 #[cfg(feature = "postgres")]
 pub const LOCK_WAIT: Duration = Duration::from_millis(200);
 
+/// How long the turns of actors wait for a row before their batch is split. It covers another node's
+/// commit, and an application's open transaction costs the other turns a few such waits.
+#[cfg(feature = "postgres")]
+pub const TURN_LOCK_WAIT: Duration = Duration::from_millis(10);
+
+/// The number of parts into which such a batch is split. Their commits together take about as long as
+/// one more wait.
+#[cfg(feature = "postgres")]
+pub const TURN_SPLIT_PARTS: usize = 16;
+
+/// The largest insert whose messages are each notified to their hosts. Every node receives every
+/// notification, and one claim finds more messages at less cost.
+#[cfg(feature = "postgres")]
+pub const NOTIFIED_MESSAGES_MAX: usize = 8;
+
 /// How long an insert waits for a transaction that has its unique key before it makes way for other
 /// requests.
 #[cfg(feature = "postgres")]

@@ -9,6 +9,7 @@ use meshwork_protocol::job::{
 };
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::progress::Progress;
+use meshwork_protocol::store::actors::{CloseTurn, Closed};
 use meshwork_protocol::store::*;
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::postgres::proxy::Proxy;
@@ -16,6 +17,7 @@ use meshwork_test_support::stores::*;
 
 use super::fixtures::*;
 use super::flows::{begin, poll, snooze, tie};
+use super::turns::{close_all, counting, firing, leading};
 
 /// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
 pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {
@@ -157,6 +159,93 @@ async fn signals_polls_and_children_read_no_more_in_a_long_and_wide_flow() {
             "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
         assert!(read < 200, "{before}, {after}: read {read}: {}", SERVER.ask(&t.database(), most));
     }
+}
+
+/// Gives each key of [`OTHERS`] a state, a timer and a hold.
+const OTHER_ACTORS: &str = "
+    INSERT INTO meshwork.states SELECT 1, 'default', n, '1' FROM generate_series(1, 20000) n;
+    INSERT INTO meshwork.timers SELECT md5(n::text)::uuid, 0, 1, 'default', n FROM generate_series(1, 20000) n;
+    INSERT INTO meshwork.holds SELECT md5(n::text)::uuid, 'default', n FROM generate_series(1, 20000) n";
+const ALL_READS: &str = "
+    SELECT (sum(seq_tup_read) + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint FROM pg_stat_user_tables";
+
+#[actix::test]
+async fn turns_read_only_their_own_rows_whenever_their_plans_were_cached() {
+    for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
+        let t = Subject::postgres().await;
+        SERVER.ask(&t.database(), before);
+        take_every_turn(&t, 0).await;
+        SERVER.ask(&t.database(), &format!("{OTHERS}; {OTHER_ACTORS}; {after}"));
+        take_every_turn(&t, 100).await;
+        let read = counted(&t, ALL_READS).await;
+        let most =
+            "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes ORDER BY 2 DESC LIMIT 4";
+        assert!(
+            read < 2_000,
+            "{before}, {after}: read {read}: {}",
+            SERVER.ask(&t.database(), most)
+        );
+    }
+}
+
+/// Opens and closes every kind of turn, with job numbers from `n` on.
+async fn take_every_turn(t: &Subject, n: u64) {
+    use hosted::{answer, calling, claiming, message, timer};
+
+    let (store, [a], key) = (&t.store, register(&t.store, ["a"]).await, &format!("k{n}"));
+    let commit = async |turns: Vec<CloseTurn>| {
+        let closed = close_all(store, &a, turns).await;
+        assert!(closed.iter().all(|it| matches!(it, Closed::Done { .. })), "{closed:?}");
+    };
+    for (known, first, count) in [(0, n + 10, 5), (1, n + 20, 5), (2, n + 30, 1)] {
+        commit((0..count).map(|at| counting(first + at, &format!("{key}/{at}"), known)).collect())
+            .await;
+    }
+    let jobs = vec![unclaimed(timer(n, key, 5), "a"), unclaimed(timer(n + 1, key, 9), "a")];
+    commit(vec![CloseTurn { jobs, ..calling(n + 2, key) }]).await;
+    commit(vec![CloseTurn { unread: Some(2), ..calling(n + 3, key) }]).await;
+    t.clock.advance(Duration::from_millis(6));
+    insert(store, &a, vec![unclaimed(message(n + 4, key), "a"), claimed(n + 5, &a)]).await;
+    t.clock.advance(Duration::from_millis(6));
+    claim_due(store, &a, 9).await;
+    hosted::open(store, &a, claiming(key)).await;
+    commit(vec![firing(n, n + 6, key)]).await;
+    assert_eq!(hosted::open(store, &a, claiming(key)).await.followers.len(), 1);
+    let (followers, signals) = (vec![(id(n + 4), answer(1))], vec![signal(n + 5, "s", 1)]);
+    commit(vec![CloseTurn {
+        followers,
+        signals,
+        voids: vec![id(n + 1)],
+        ..leading(n + 6, 1, key)
+    }])
+    .await;
+}
+
+#[actix::test]
+async fn call_writes_three_rows() {
+    let t = Subject::postgres().await;
+    let [a] = register(&t.store, ["a"]).await;
+    for known in 0..10_u64 {
+        let turn = |at: u64| counting(100 * known + at, &format!("k{at}"), known as i64);
+        close_all(&t.store, &a, (0..100).map(turn)).await;
+    }
+    let written = "SELECT sum(n_tup_ins + n_tup_upd + n_tup_del)::bigint FROM pg_stat_user_tables";
+    assert_eq!(counted(&t, written).await / 100, 30);
+}
+
+#[actix::test]
+async fn round_of_pruning_passes_the_kept_messages_at_most_twice() {
+    let t = Subject::postgres().await;
+    let finished = "
+        INSERT INTO meshwork.job_states (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_message, finished_ms)
+        SELECT md5(n::text)::uuid, 0, 0, 1, 1, 1, 0, 4, 1, 'default', n > 5000, c.unix_ms - n
+        FROM generate_series(1, 25000) n, meshwork.clock() c";
+    SERVER.ask(&t.database(), finished);
+    let step = || Prune { state: JobState::Succeeded, age: Duration::ZERO, max: limits::PRUNE_MAX };
+    while ask(&t.store, step()).await.unwrap() == limits::PRUNE_MAX {}
+    let read = counted(&t, ALL_READS).await;
+    assert!(read < 60_000, "read {read} entries");
+    assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.job_states"), "20000");
 }
 
 /// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
@@ -418,7 +507,7 @@ async fn empty_claim_takes_no_lock_and_writes_no_wal() {
 }
 
 #[actix::test]
-async fn node_uses_three_connections() {
+async fn node_uses_three_connections_and_one_for_actors() {
     let database = database(&SERVER);
     let store = open(&SERVER.url(&database)).await;
     let [a] = register(&store, ["a"]).await;
@@ -431,6 +520,8 @@ async fn node_uses_three_connections() {
         "SELECT count(*) FROM pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'"
     );
     assert_eq!(SERVER.ask("postgres", &open), "3");
+    hosted::open(&store, &a, hosted::reading("k")).await;
+    assert_eq!(SERVER.ask("postgres", &open), "4");
 }
 
 #[actix::test]

@@ -25,6 +25,7 @@ mod schema;
 mod steps;
 mod store;
 mod transactions;
+mod turns;
 mod upgrade;
 
 mod conformance {
@@ -35,6 +36,11 @@ mod conformance {
     #[test]
     fn answers_as_the_model() {
         model::check(Subject::postgres_with);
+    }
+
+    #[test]
+    fn hosts_actors_as_the_model() {
+        model::check_actors(Subject::postgres_with);
     }
 
     #[test]

@@ -43,7 +43,7 @@ const NOTE_PROGRESS: &str = "
 /// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
 /// Deleting a job that a node may still keep as [evidence of its commits](super::history) is noted in `store`.
 macro_rules! delete {
-    ($which:literal, $limit:literal) => {
+    ($which:expr, $limit:literal) => {
         concat!("
     WITH locked AS MATERIALIZED (
         SELECT s.ctid FROM meshwork.job_states s
@@ -93,15 +93,27 @@ macro_rules! delete {
     SELECT id, finished_ms FROM old")
     };
 }
+/// Adds the rule of `keeps_message` to a condition.
+macro_rules! sparing_messages {
+    ($which:literal) => {
+        concat!($which, " AND (s.is_message IS NOT TRUE OR $1 <> {SUCCEEDED}
+            OR s.finished_ms + 0 <= (SELECT unix_ms - {MESSAGE_KEPT_MS} FROM meshwork.clock())
+                AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))")
+    };
+}
 /// Deletes up to `$3` jobs that finished from `$4` on and at least `$2` ago, by the rule of `StoreTime::ended_ago`.
 const PRUNE: &str = delete!(
-    "s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
-        AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())",
+    sparing_messages!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
+        AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())"),
     "ORDER BY s.finished_ms LIMIT $3"
 );
 /// Deletes those of the jobs `$2` that finished by `$3`.
-pub(super) const DELETE: &str =
-    delete!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3", "");
+const PRUNE_LISTED: &str = delete!(
+    sparing_messages!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3"),
+    ""
+);
+/// Deletes the jobs `$2`, however recently they finished.
+pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
 /// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
 pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
@@ -196,7 +208,8 @@ impl Task for PruneListed {
         let (state, ids) =
             (i16::from(self.state.number()), self.jobs.iter().map(uuid).collect::<Vec<_>>());
         let prune = async |link: &Link| {
-            let rows = link.commit(&[step!(DELETE, state, &*ids, number(self.until_ms))]).await?;
+            let rows =
+                link.commit(&[step!(PRUNE_LISTED, state, &*ids, number(self.until_ms))]).await?;
             rows.iter().flatten().map(|row| Ok(job_id(row.try_get(0)?))).collect()
         };
         session.transact(Access::Idempotent, deadline, prune).await

@@ -86,8 +86,7 @@ impl Task for Delete {
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |link: &Link| {
             let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
-            let steps =
-                states.map(|state| step!(DELETE, i16::from(state.number()), &*ids, i64::MAX));
+            let steps = states.map(|state| step!(DELETE, i16::from(state.number()), &*ids));
             let rows = link.commit(&steps).await?;
             changed(&self.jobs, &rows)
         };

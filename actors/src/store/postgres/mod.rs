@@ -1,12 +1,12 @@
 //! `PostgresStore` keeps jobs in PostgreSQL, or a compatible server, for meshes that span machines.
 //!
-//! It owns up to three connections. It receives every store request, sends only replies, and never
+//! It owns up to four connections. It receives every store request, sends only replies, and never
 //! blocks a thread. If it dies, the requests that it has already received still complete.
 //!
 //! Requests that arrive while a connection is busy are batched. Everything that concerns running
 //! jobs travels in one function call per batch (see `exchange`). Leases share another connection with
-//! short requests only, and large inserts and slow reads have the third. All times
-//! come from the server, so node clocks do not matter.
+//! short requests only, and large inserts and slow reads have the third. The turns of actors have
+//! the fourth. All times come from the server, so node clocks do not matter.
 //!
 //! Users' transactions only add rows and never lock existing ones, so they cannot block claims,
 //! leases, job starts or completions.
@@ -42,6 +42,7 @@ mod repair;
 mod replay;
 mod requests;
 mod rewind;
+mod roster;
 mod rows;
 mod scan;
 mod schedules;
@@ -52,6 +53,7 @@ mod signals;
 mod step;
 mod task;
 mod transactions;
+mod turns;
 mod upkeep;
 mod waits;
 mod worker;
@@ -63,6 +65,7 @@ use actix::prelude::*;
 use actix_rt::time::Instant;
 use futures_util::future::join_all;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::attempts::ReadAttempts;
 use meshwork_protocol::store::batch::Precedence;
@@ -80,6 +83,7 @@ use meshwork_protocol::store::nodes::{
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
@@ -285,12 +289,14 @@ tasks! {
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
     Leases, Write: ReadCensus, CheckWrites, ReadAttempts;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
+    Bulk, Write: FindStuck, ListKeys, ReadActors;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A report never delays a renewal, and does not keep the bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;
     // Behind a slow listing, these reads would time out and make the overview report an outage.
     Jobs, Write: ListNodes, ListCrashed;
+    Actors, Write: OpenTurns, CloseTurns;
     Leases, Lease: Renew;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
-use meshwork_protocol::id::NodeId;
+use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::store::mailbox::Source;
@@ -45,7 +45,8 @@ impl Listener {
     }
 }
 
-/// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, or `OWNER mail JOB SOURCE`.
+/// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, `OWNER mail JOB SOURCE`,
+/// or `AFFINITY message TENANT ADDRESS`.
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
     if let Some(mail) = rest.strip_prefix("mail ") {
@@ -53,6 +54,13 @@ fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
         return Some(Notice::Mail {
             job: job.parse().ok()?,
             source: Source(source.into()).digest(),
+        });
+    }
+    if let Some(actor) = rest.strip_prefix("message ") {
+        let (tenant, address) = actor.split_once(' ').filter(|_| affinity == me.as_str())?;
+        return Some(Notice::Message {
+            tenant: Tenant::new(tenant).ok()?,
+            address: address.into(),
         });
     }
     let mut words = rest.split(' ');
@@ -78,6 +86,9 @@ mod tests {
         for (payload, node) in [("b 7 250 9", Some(other)), ("sql 7 250 9", None)] {
             assert_eq!(notice(payload, &me), Some(Notice::Announced { node, nudge, ticket: 9 }));
         }
+        let (tenant, address) = (Tenant::new("t").unwrap(), "cart/x y".into());
+        assert_eq!(notice("a message t cart/x y", &me), Some(Notice::Message { tenant, address }));
+        assert_eq!(notice("b message t cart/x", &me), None);
         for invalid in ["b 7 0", "", "a", "a x 0", "a 1 -1", "a 99999 0", "a 1 0 x"] {
             assert_eq!(notice(invalid, &me), None, "{invalid}");
         }

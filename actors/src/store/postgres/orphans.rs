@@ -15,7 +15,8 @@ use super::upkeep::leave_unsettled;
 /// Locks the jobs that a node holds, and returns them oldest first.
 const HELD: &str = "
     SELECT held.id, held.started, held.crashes, held.lapses, held.attempts >= j.max_attempts,
-        j.at_most_once, held.cancelled, held.serial_key IS NOT NULL OR held.awaited
+        j.at_most_once, held.cancelled, held.serial_key IS NOT NULL OR held.awaited,
+        (j.pinned AND j.key = held.serial_key) IS TRUE, held.suspect
     FROM (
         SELECT * FROM meshwork.job_states s
         WHERE s.state = {CLAIMED} AND s.owner = $1 AND (s.expires_ms IS NULL OR NOT meshwork.is_being_expired(s))
@@ -70,7 +71,16 @@ pub(super) async fn orphan(link: &Link, node: i32, end: LeaseEnd) -> Result<Reap
         let (is_last, at_most_once, is_cancelled) =
             (row.try_get(4)?, row.try_get(5)?, row.try_get(6)?);
         let started = started.map(i64::unsigned_abs);
-        held.push(HeldJob { started, charges, is_last, at_most_once, is_cancelled });
+        let (is_message, is_suspect) = (row.try_get(8)?, row.try_get(9)?);
+        held.push(HeldJob {
+            started,
+            charges,
+            is_last,
+            at_most_once,
+            is_cancelled,
+            is_message,
+            is_suspect,
+        });
         let id: Uuid = row.try_get(0)?;
         if row.try_get(7)? {
             followed.push(id);

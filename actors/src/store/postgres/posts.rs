@@ -22,10 +22,6 @@ use super::step::step;
 
 pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
 const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
-const POST_TURNS: &str = "SELECT meshwork.post_turns($1, $2, $3)";
-
-/// From this many simple turns on, a call of their own costs less than sharing one with other posts.
-const TURNS_APART: usize = 4;
 
 /// The assumed size of the steps of one job, in the units of a commit.
 const STEPS_UNITS: usize = 128;
@@ -199,13 +195,11 @@ struct TurnRow<'a> {
     known: Option<i64>,
     version: Option<i64>,
     record: Option<&'a str>,
-    #[serde(flatten)]
-    jobs: Option<AddedJobs<'a>>,
 }
 
 impl From<Pending<CommitTurn>> for Post {
     fn from(asked: Pending<CommitTurn>) -> Self {
-        let CommitTurn { leader, followers, change, jobs } = &asked.request;
+        let CommitTurn { leader, followers, change } = &asked.request;
         let first = leader.iter().map(|(claim, result)| (uuid(&claim.job), &**result));
         let (finished, results) =
             first.chain(followers.iter().map(|(job, result)| (uuid(job), &**result))).unzip();
@@ -218,21 +212,14 @@ impl From<Pending<CommitTurn>> for Post {
             known: change.as_ref().map(|(_, known, _)| *known),
             version: change.as_ref().map(|(.., new)| new.version),
             record: changed.and_then(|(.., new)| new.record.as_deref()),
-            jobs: (!jobs.is_empty()).then(|| AddedJobs::new(jobs, false)),
         };
-        let is_update = row.record.is_some() && row.known != Some(0);
-        let is_simple = is_update && leader.is_some() && followers.is_empty() && jobs.is_empty();
-        let call = if is_simple { POST_TURNS } else { POST };
-        Self { call, ..Self::new(to_json(&row), asked, identity) }
+        Self::new(to_json(&row), asked, identity)
     }
 }
 
-/// Executes and answers `posts` in their order, except that simple turns may go first.
+/// Executes and answers `posts` in their order.
 pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wait: Duration) {
-    let is_turn = |post: &Post| post.call == POST_TURNS;
-    let are_apart = posts.iter().filter(|post| is_turn(post)).count() >= TURNS_APART;
-    let (turns, others) = posts.into_iter().partition(|post| are_apart && is_turn(post));
-    let mut batches: Vec<Vec<Post>> = vec![others, turns];
+    let mut batches = vec![posts];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
     while let Some(batch) = batches.pop() {
         let Some(first) = batch.first() else { continue };
@@ -247,14 +234,9 @@ pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wai
         match session.run(&mut Tries::new(Access::Idempotent, session.deadline()), call).await {
             Ok(replies) => {
                 session.database.state().has_advanced |= replies.len() > batch.len();
-                let mut declined = Vec::new();
                 for (post, reply) in batch.into_iter().zip(replies) {
-                    match reply {
-                        None if sql == POST_TURNS => declined.push(Post { call: POST, ..post }),
-                        reply => (post.answer)(Ok(reply.unwrap_or_default())),
-                    }
+                    (post.answer)(Ok(reply.unwrap_or_default()));
                 }
-                batches.push(declined);
             }
             // The fault may lie with one request, which must not fail the others.
             Err(StoreError::Unusable(_)) if batch.len() > 1 => {

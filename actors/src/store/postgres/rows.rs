@@ -11,6 +11,7 @@ use meshwork_protocol::id::{
 use meshwork_protocol::job::{ClaimedJob, Debounce, Due, JobSpec, Overrides, RetryPolicy, Terms};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::trace::TraceContext;
+use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 use uuid::Uuid;
 
@@ -65,11 +66,23 @@ pub(super) fn after_ms(due: Due) -> Option<i64> {
     }
 }
 
+/// Reads an array, which is empty if the column is null.
+pub(super) fn list<'a, T: FromSql<'a>>(row: &'a Row, column: &str) -> Result<Vec<T>, RowError> {
+    Ok(row.try_get::<_, Option<Vec<T>>>(column)?.unwrap_or_default())
+}
+
 /// The fields of a record in PostgreSQL's binary format. Each is a type, a length and a value.
 #[derive(Clone, Copy)]
-struct Fields<'a>(&'a [u8]);
+pub(super) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
+    pub(super) fn of(record: &'a [u8]) -> Result<Self, RowError> {
+        let mut fields = Self(record);
+        // The number of fields.
+        fields.word()?;
+        Ok(fields)
+    }
+
     fn bytes(&mut self, count: usize) -> Result<&'a [u8], RowError> {
         Ok(self.0.split_off(..count).ok_or("the record is too short")?)
     }
@@ -78,7 +91,7 @@ impl<'a> Fields<'a> {
         Ok(self.bytes(4)?.try_into()?)
     }
 
-    fn next<T: FromSql<'a>>(&mut self) -> Result<T, RowError> {
+    pub(super) fn next<T: FromSql<'a>>(&mut self) -> Result<T, RowError> {
         let of = Type::from_oid(u32::from_be_bytes(self.word()?)).filter(T::accepts);
         // The length of a null is -1.
         let length = usize::try_from(i32::from_be_bytes(self.word()?)).ok();
@@ -90,7 +103,7 @@ impl<'a> Fields<'a> {
         self.next::<Option<i64>>()?.map(unsigned).transpose()
     }
 
-    fn duration(&mut self) -> Result<Option<Duration>, RowError> {
+    pub(super) fn duration(&mut self) -> Result<Option<Duration>, RowError> {
         Ok(self.number()?.map(Duration::from_millis))
     }
 
@@ -100,7 +113,7 @@ impl<'a> Fields<'a> {
         Ok(at.or(self.number()?.map(|ms| Due::After { ms })))
     }
 
-    fn text(&mut self) -> Result<Option<&'a str>, RowError> {
+    pub(super) fn text(&mut self) -> Result<Option<&'a str>, RowError> {
         self.next()
     }
 }
@@ -113,9 +126,7 @@ pub(super) struct Whole<'a> {
 
 impl<'a> Whole<'a> {
     pub(super) fn new(record: &'a [u8]) -> Result<Self, RowError> {
-        let mut rest = Fields(record);
-        // The number of fields.
-        rest.word()?;
+        let mut rest = Fields::of(record)?;
         Ok(Self { id: rest.next()?, rest })
     }
 

@@ -1,4 +1,4 @@
-//! One of the store's three connections, which reconnects and repeats requests until their deadline.
+//! One of the store's four connections, which reconnects and repeats requests until their deadline.
 //!
 //! Invariant: a request succeeds only if the server has confirmed its commit on this attempt. If a
 //! reply is lost, the request is repeated, and the repetition reports what the first attempt did.
@@ -37,6 +37,8 @@ pub(super) enum Role {
     Leases,
     /// Large inserts and slow reads.
     Bulk,
+    /// The turns of durable actors.
+    Actors,
 }
 
 impl Role {
@@ -157,7 +159,8 @@ impl Session {
     ///
     /// This method is cancel safe.
     pub(super) async fn idle(&mut self) -> Infallible {
-        let stays_open = self.role != Role::Bulk && self.database.state().listener.is_some();
+        let stays_open = matches!(self.role, Role::Jobs | Role::Leases)
+            && self.database.state().listener.is_some();
         loop {
             if let Some(link) = &mut self.link {
                 match link.connection.messages.recv().await {

@@ -37,15 +37,15 @@ impl Waits for Work {
     }
 }
 
-/// The queues of the three connections.
+/// The queues of the four connections.
 #[derive(Clone, Default)]
 pub(super) struct RequestQueues {
-    by_role: [RequestQueue<Work>; 3],
+    by_role: [RequestQueue<Work>; 4],
     pub(super) blocked: Arc<Blocked>,
 }
 
 impl RequestQueues {
-    pub(super) const ROLES: [Role; 3] = [Role::Jobs, Role::Leases, Role::Bulk];
+    pub(super) const ROLES: [Role; 4] = [Role::Jobs, Role::Leases, Role::Bulk, Role::Actors];
 
     pub(super) fn of(&self, role: Role) -> &RequestQueue<Work> {
         &self.by_role[role as usize]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Not;
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
-use meshwork_protocol::job::Due;
+use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::{ClaimDue, HandlerQueue, NewJob, queue_name};
@@ -21,7 +21,7 @@ pub(in super::super) fn to_json(value: &impl Serialize) -> String {
 
 /// A job to insert, without its arguments.
 #[derive(Serialize)]
-pub(super) struct JobRow<'a> {
+pub(in super::super) struct JobRow<'a> {
     id: Uuid,
     handler: &'a str,
     tenant: &'a str,
@@ -88,6 +88,17 @@ impl<'a> JobRow<'a> {
     pub(super) fn new(job: &'a NewJob, by: &NodeId, needs_lease: bool) -> Self {
         let (spec, terms) = (&*job.spec, &job.spec.terms);
         Self {
+            claim: job.claim && terms.prerequisites().is_empty(),
+            start: job.start && terms.may_start_at_once() && !spec.is_timer(),
+            needs_lease,
+            ..Self::of(spec, Some(&job.affinity).filter(|it| *it != by))
+        }
+    }
+
+    /// Returns the row of an unclaimed job.
+    pub(in super::super) fn of(spec: &'a JobSpec, affinity: Option<&'a NodeId>) -> Self {
+        let terms = &spec.terms;
+        Self {
             id: uuid(&spec.id),
             handler: spec.handler.as_str(),
             tenant: spec.tenant.as_str(),
@@ -95,14 +106,14 @@ impl<'a> JobRow<'a> {
             max_attempts: spec.max_attempts,
             origin: spec.origin.as_str(),
             enqueued_ms: saturated(spec.enqueued_ms),
-            claim: job.claim && terms.prerequisites().is_empty(),
-            start: job.start && terms.may_start_at_once(),
-            needs_lease,
+            claim: false,
+            start: false,
+            needs_lease: false,
             pinned: spec.pinned,
             at_most_once: terms.at_most_once,
             awaited: false,
             is_plain: false,
-            affinity: (job.affinity != *by).then(|| job.affinity.as_str()),
+            affinity: affinity.map(NodeId::as_str),
             key: spec.key.as_deref(),
             queue: terms.queue.as_ref().map(QueueName::as_str),
             trace: terms.trace.as_ref().map(TraceContext::as_str),

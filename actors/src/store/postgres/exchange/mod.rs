@@ -22,7 +22,7 @@ use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 
 use self::call::Call;
 pub(super) use self::change::Change;
-pub(super) use self::json::{AddedJobs, to_json};
+pub(super) use self::json::{AddedJobs, JobRow, to_json};
 use self::reply::Reply;
 use super::link::Link;
 use super::requests::{Pending, Waits};

@@ -10,7 +10,6 @@ use meshwork_protocol::store::{
     HandlerQueue, Inserted, NewJob, StoreError, StoreResult, Transferred,
 };
 use tokio_postgres::Row;
-use tokio_postgres::types::FromSql;
 use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
@@ -18,7 +17,7 @@ use super::permits::Permits;
 use crate::store::postgres::affinity;
 use crate::store::postgres::database::State;
 use crate::store::postgres::history::Reached;
-use crate::store::postgres::rows::{RowError, Whole, job_id, unsigned};
+use crate::store::postgres::rows::{RowError, Whole, job_id, list, unsigned};
 
 /// What an exchange did.
 pub(super) struct Reply {
@@ -62,10 +61,6 @@ impl Done {
     fn count(&mut self, count: usize) -> usize {
         self.next(count).into_iter().filter(|is_done| *is_done).count()
     }
-}
-
-fn list<'a, T: FromSql<'a>>(row: &'a Row, column: &str) -> Result<Vec<T>, RowError> {
-    Ok(row.try_get::<_, Option<Vec<T>>>(column)?.unwrap_or_default())
 }
 
 /// Decodes `PRIORITY SEQ HANDLER QUEUE`.
@@ -161,7 +156,8 @@ impl Reply {
                     }
                     let is_new =
                         |it: &Inserted| !matches!(it, Inserted::Duplicate | Inserted::Another(_));
-                    let job = inserted.iter().position(is_new).map(|at| jobs[at].spec.id);
+                    let job = inserted.iter().position(is_new).map(|at| &jobs[at].spec);
+                    let job = job.filter(|it| !it.is_timer()).map(|it| it.id);
                     note(job.map(|job| Claim { job, token: FencingToken(0) }), Reached::Stored);
                     asked.answer(Ok(inserted));
                 }
@@ -169,7 +165,9 @@ impl Reply {
                 Change::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
-                    note(jobs.first().map(ClaimedJob::claim), Reached::Stored);
+                    // A timer is no evidence of a commit, because its actor deletes it.
+                    let first = jobs.iter().find(|it| !it.spec.is_timer());
+                    note(first.map(ClaimedJob::claim), Reached::Stored);
                     let claimed = Claimed { jobs, left, rivals: std::mem::take(&mut self.rivals) };
                     let answer = self.if_live(&asked.request.0.owner, claimed);
                     asked.answer(answer);

@@ -10,6 +10,8 @@ use meshwork_protocol::limits as protocol;
 use meshwork_protocol::store::mailbox::Source;
 use meshwork_protocol::store::{affinity, limits};
 
+use crate::store::limits::{LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
+
 fn value(name: &str) -> Option<&'static dyn Display> {
     Some(match name {
         // `state`. A running job is claimed and has a value in `started`, so that starting a job
@@ -62,6 +64,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // The node `sql`, which is the affinity of jobs that were enqueued for no particular node.
         "ANY_NODE" => &1,
 
+        // The origins of an actor's timer, and of the message that replaces it.
+        "TIMER" => &"(timer)",
+        "FIRED" => &"(fired)",
+
         // A transaction that commits within this time of its insert adds no job below a floor.
         "FLOOR_LAG_MS" => &250,
         // A claim ends after this many selections in which a gate rejected jobs.
@@ -90,7 +96,6 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "NAME_BYTES_MAX" => &protocol::NAME_BYTES_MAX,
         "PREREQUISITES_MAX" => &protocol::PREREQUISITES_MAX,
         "LOOK_PAST" => &affinity::LOOK_PAST,
-        "MESSAGE_WAIT_MS" => &affinity::MESSAGE_WAIT_MS,
         "SKIPPED_TENANTS_MAX" => &affinity::SKIPPED_TENANTS_MAX,
         "RIVAL_CHECK_MS" => &const { protocol::RIVAL_CHECK.as_millis() },
         "ATTEMPT_ERRORS_MAX" => &limits::ATTEMPT_ERRORS_MAX,
@@ -101,6 +106,13 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "LATE_PER_JOB" => &limits::LATE_PER_JOB,
         "LATE_TENANTS_MAX" => &limits::LATE_TENANTS_MAX,
         "LISTED_TENANTS_MAX" => &limits::LISTED_TENANTS_MAX,
+        "LISTED_TIMERS_MAX" => &limits::LISTED_TIMERS_MAX,
+        "TIMERS_MAX" => &limits::TIMERS_MAX,
+        "MESSAGE_KEPT_MS" => &const { limits::MESSAGE_KEPT.as_millis() },
+        "TIMER_RECHECK_MS" => &const { limits::TIMER_RECHECK.as_millis() },
+        "LOCK_WAIT_MS" => &const { LOCK_WAIT.as_millis() },
+        "TURN_LOCK_WAIT_MS" => &const { TURN_LOCK_WAIT.as_millis() },
+        "NOTIFIED_MESSAGES_MAX" => &NOTIFIED_MESSAGES_MAX,
         "PROMOTE_MAX" => &limits::PROMOTE_MAX,
         "RIVALS_MAX" => &limits::RIVALS_MAX,
         "SETTLE_MAX" => &limits::SETTLE_MAX,

@@ -3,11 +3,6 @@
 -- SQL cannot evaluate the hash ring, so `enqueue` stores such a job with the affinity `sql`. The
 -- first claim that meets the job reports it, and that node then routes it.
 
--- Returns the time from which a reserved job counts as due.
-CREATE OR REPLACE FUNCTION meshwork.reserved_since(due_ms bigint, is_message boolean) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN is_message THEN due_ms + {MESSAGE_WAIT_MS} ELSE due_ms END
-$$;
-
 -- Describes the reserved jobs among the oldest `most` of a range, as 'NODE PRIORITY MILLISECONDS TENANT'.
 CREATE OR REPLACE FUNCTION meshwork.reserved(me meshwork.caller, r meshwork.range, level smallint, most integer)
 RETURNS text[] LANGUAGE plpgsql {INDEX_ORDER} AS $$
@@ -17,7 +12,7 @@ BEGIN
             ' ', (SELECT n.id FROM meshwork.nodes n WHERE n.seq = o.affinity), level,
             greatest(me.steady_ms - min(o.due_ms), 0), r.tenant
         ) FROM (
-            SELECT s.affinity, s.has_key, meshwork.reserved_since(s.due_ms, s.is_message) AS due_ms FROM meshwork.job_states s
+            SELECT s.affinity, s.has_key, s.due_ms FROM meshwork.job_states s
             WHERE s.state = {QUEUED} AND s.handler + 0 = r.lane AND s.priority = level
                 AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
                 AND meshwork.may_take(s, me)
@@ -66,7 +61,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off {INDEX_ORDER}
     CROSS JOIN LATERAL (
         SELECT s.id, s.has_key, s.due_ms, s.seq FROM meshwork.job_states s
         WHERE s.state = {QUEUED} AND s.handler = lane.handler AND s.affinity = n.seq AND s.priority = u.level
-            AND s.tenant = u.tenant AND s.due_ms >= (SELECT c.steady_ms FROM meshwork.clock() c) - u.age_ms - {MESSAGE_WAIT_MS} - 1000
+            AND s.tenant = u.tenant AND s.due_ms >= (SELECT c.steady_ms FROM meshwork.clock() c) - u.age_ms - 1000
         ORDER BY s.due_ms, s.seq LIMIT most
     ) o
     CROSS JOIN LATERAL (SELECT j.handler, j.key, j.queue FROM meshwork.jobs j WHERE o.has_key AND j.id = o.id OFFSET 0) j

@@ -12,12 +12,15 @@ DO $$ BEGIN
         DROP TYPE IF EXISTS meshwork.backlog, meshwork.caller, meshwork.candidate, meshwork.claim, meshwork.gate,
             meshwork.gating, meshwork.range, meshwork.search CASCADE;
     END IF;
+    IF (SELECT version FROM meshwork.store) >= 4 THEN
+        DROP TYPE IF EXISTS meshwork.opened CASCADE;
+    END IF;
     IF (SELECT version FROM meshwork.store) >= 3 THEN
         DROP TYPE IF EXISTS meshwork.admission, meshwork.due_level, meshwork.head, meshwork.insertion, meshwork.rival CASCADE;
         DROP FUNCTION IF EXISTS meshwork.next_signal(uuid, text), meshwork.answer_to(meshwork.steps),
             meshwork.poll_wait(meshwork.steps, bigint, bigint), meshwork.wake(meshwork.job_states, bigint),
             meshwork.tie_jobs(uuid, text, text, json, text[], jsonb), meshwork.compensate(uuid, uuid[]),
-            meshwork.end_family(meshwork.job_states);
+            meshwork.end_family(meshwork.job_states), meshwork.reserved_since(bigint, boolean);
     END IF;
     -- The other functions of earlier versions that are gone, or whose signature has changed.
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer), meshwork.may_start(meshwork.job_states, meshwork.jobs),

@@ -71,7 +71,7 @@ BEGIN
             AND s.tenant = r.tenant AND (s.due_ms, s.seq) >= (r.from_ms, r.from_seq)
             AND NOT (s.suspect AND skips_suspects) AND meshwork.may_take(s, me)
             AND (s.affinity = me.node AND s.id IN (SELECT o.id FROM unnest(own) o)) IS NOT TRUE
-            AND CASE WHEN s.has_key THEN meshwork.reserved_since(s.due_ms, s.is_message) > reserved_ms AND s.affinity <> me.node
+            AND CASE WHEN s.has_key THEN s.due_ms > reserved_ms AND s.affinity <> me.node
                 ELSE s.due_ms > fresh_ms AND s.stamp IS NULL AND s.affinity NOT IN ({ANY_NODE}, me.node) END IS NOT TRUE
         ORDER BY s.due_ms, s.seq LIMIT most - cardinality(own) FOR NO KEY UPDATE SKIP LOCKED
     );
@@ -146,6 +146,7 @@ CREATE OR REPLACE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.
 RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT NOT s.suspect AND NOT j.at_most_once AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
         AND (starts_serial OR s.unique_key IS NULL AND s.serial_key IS NULL)
+        AND (j.origin <> '{TIMER}' OR s.serial_key IS NOT NULL)
 $$;
 
 -- The progress of a claim.

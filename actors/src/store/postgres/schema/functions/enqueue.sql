@@ -254,6 +254,9 @@ BEGIN
                 coalesce(u.id = ANY (done), false)
             FROM unnest(named) WITH ORDINALITY u(id, nth);
     END IF;
+    IF enqueue.origin = '{TIMER}' THEN
+        PERFORM meshwork.index_timers(ARRAY[job]);
+    END IF;
     IF waits OR lane = 0 THEN
         IF enqueue.debounce_key IS NOT NULL THEN
             INSERT INTO meshwork.debounced (job, key, deadline_ms, source) VALUES (

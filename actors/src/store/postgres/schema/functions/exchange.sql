@@ -78,8 +78,10 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.admit_guest(name text, generation bigint, stamp bigint, new_jobs text) RETURNS integer
 LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM pg_notify('meshwork', format('%s %s 0 %s', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', stamp & 65535))
-    FROM json_array_element(new_jobs::json, 0) job WHERE generation = 0;
+    IF generation = 0 AND NOT (strpos(new_jobs, '"pinned":') > 0 AND meshwork.notify_hosts(new_jobs::json)) THEN
+        PERFORM pg_notify('meshwork', format('%s %s 0 %s', coalesce(job ->> 'affinity', 'sql'), job ->> 'priority', stamp & 65535))
+        FROM json_array_element(new_jobs::json, 0) job;
+    END IF;
     RETURN meshwork.node(name);
 END $$;
 

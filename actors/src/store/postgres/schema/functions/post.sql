@@ -95,6 +95,7 @@ END $$;
 
 -- Commits turns that each handle one message, change a stored state and send nothing, in one statement. The response is
 -- null if a turn has lost its claim or its state is stale. Nothing has changed then, and `post` finds the reason.
+-- Only nodes of schema version 3 call this.
 CREATE OR REPLACE FUNCTION meshwork.post_turns(epoch bigint, lock_ms integer, requests text, OUT responses text[]) LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE

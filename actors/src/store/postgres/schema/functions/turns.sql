@@ -9,34 +9,40 @@ BEGIN
     ), CASE WHEN it.max > 0 AND EXISTS (
         SELECT FROM meshwork.job_states s WHERE s.tenant = it.tenant AND s.serial_key = it.key AND s.state IN ({UNFINISHED})
             AND s.due_by & {BEHIND} = {BEHIND}
-    ) THEN meshwork.followers(me, it.tenant, it.key, it.max) ELSE '{}' END);
+    ) THEN ARRAY(SELECT encode(unnest(f.jobs), 'hex') FROM meshwork.followers(me, it.tenant, it.key, it.max, NULL) f) ELSE '{}' END);
 END $$;
 
-CREATE OR REPLACE FUNCTION meshwork.followers(me meshwork.caller, of_tenant text, of_key text, most integer, OUT jobs text[])
-LANGUAGE plpgsql AS $$
+-- Returns the followers that are ahead of the position `timer`, as [due_ms, seq], and whether no others were seen.
+CREATE OR REPLACE FUNCTION meshwork.followers(
+    me meshwork.caller, of_tenant text, of_key text, most integer, timer bigint[], OUT jobs bytea[], OUT are_all boolean
+) LANGUAGE plpgsql STABLE AS $$
 DECLARE
     next record;
     bytes bigint := 0;
 BEGIN
     jobs := '{}';
+    are_all := true;
     FOR next IN
         SELECT s.limit_key, s.queue, s.handler, j.* FROM meshwork.job_states s CROSS JOIN LATERAL (
             SELECT meshwork.whole(s, j, me.steady_ms), octet_length(j.arguments) AS bytes, s.handler <> 0 AND s.due_by < {BLOCKED}
-                AND s.due_ms <= CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END AS is_due
+                AND s.due_ms <= CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END
+                AND (timer IS NULL OR ARRAY[meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq] < timer) AS is_due
             FROM meshwork.jobs j WHERE j.id = s.id OFFSET 0
         ) j
         WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = {BEHIND}
             AND NOT EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = of_tenant AND h.serial_key = of_key)
-        ORDER BY s.due_by & {BEHIND}, s.seq LIMIT most
+        ORDER BY s.due_by & {BEHIND}, s.seq LIMIT most::bigint + 1
     LOOP
+        are_all := false;
         bytes := bytes + next.bytes;
-        EXIT WHEN NOT next.is_due OR bytes > {CHUNK_BYTES_MAX};
+        EXIT WHEN NOT next.is_due OR bytes > {CHUNK_BYTES_MAX} OR cardinality(jobs) = most;
         IF me.limit_scopes > 0 THEN
             EXIT WHEN EXISTS (
                 SELECT FROM meshwork.names_of(me.limit_scopes, next.limit_key, of_tenant, next.queue, next.handler) v, meshwork.gate_of(v.scope, v.name)
             );
         END IF;
-        jobs := array_append(jobs, encode(next.whole, 'hex'));
+        jobs := array_append(jobs, next.whole);
+        are_all := true;
     END LOOP;
 END $$;
 
@@ -89,6 +95,7 @@ BEGIN
         RETURNING s.id, s.awaited OR s.id = it.finished[1] AS is_followed
     )
     SELECT array_agg(id) INTO followed FROM changed WHERE is_followed;
+    -- Only nodes of schema version 3 send jobs.
     IF it.jobs IS NOT NULL THEN
         followed := followed || meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
     END IF;

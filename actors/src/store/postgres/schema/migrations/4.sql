@@ -28,6 +28,25 @@ CREATE TABLE meshwork.undoers (
 );
 CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
 
+-- The jobs with the origin of actors' timers, and the times at which they were first due.
+CREATE TABLE meshwork.timers (
+    job uuid NOT NULL,
+    due_ms bigint NOT NULL,
+    due_by smallint NOT NULL,
+    tenant text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    PRIMARY KEY (tenant, key, job)
+) WITH (autovacuum_vacuum_scale_factor = 0.05);
+
+-- Finds the timers in flight, and those that can be retried, without blocking anybody. A second pass has the locks, and
+-- reads only the newest jobs. Its margin covers the inserts that have their numbers but are not committed yet.
+DO $$ BEGIN
+    PERFORM set_config('meshwork.indexed_seq', (coalesce(max(j.seq), 0) - 100000)::text, true) FROM meshwork.jobs j;
+END $$;
+INSERT INTO meshwork.timers (job, due_ms, due_by, tenant, key)
+SELECT s.id, s.due_ms, s.due_by & {CLOCK_BIT}, j.tenant, j.key FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = s.id
+WHERE (s.state = {SCHEDULED} OR s.state = {QUEUED} OR s.state = {CLAIMED} OR s.state >= {FAILED}) AND s.has_key AND j.origin = '{TIMER}';
+
 -- The new tables get the owner and the grants of `steps`, so that nodes can go on without new grants.
 DO $$
 DECLARE
@@ -35,7 +54,7 @@ DECLARE
     name text;
     it record;
 BEGIN
-    FOREACH name IN ARRAY '{meshwork.holds, meshwork.undo_waits, meshwork.undoers}'::text[] LOOP
+    FOREACH name IN ARRAY '{meshwork.holds, meshwork.undo_waits, meshwork.undoers, meshwork.timers}'::text[] LOOP
         EXECUTE format('ALTER TABLE %s OWNER TO %s', name, model.relowner::regrole);
         FOR it IN SELECT * FROM aclexplode(model.relacl) LOOP
             EXECUTE format('GRANT %s ON %s TO %s', it.privilege_type, name, coalesce(nullif(it.grantee, 0)::regrole::text, 'PUBLIC'));
@@ -92,6 +111,20 @@ BEGIN
     SET LOCAL enable_seqscan = DEFAULT;
 END $$;
 DROP INDEX meshwork.ties_by_time;
+
+INSERT INTO meshwork.timers (job, due_ms, due_by, tenant, key)
+SELECT j.id, s.due_ms, s.due_by & {CLOCK_BIT}, j.tenant, j.key FROM meshwork.jobs j
+CROSS JOIN LATERAL (SELECT s.due_ms, s.due_by FROM meshwork.job_states s WHERE s.id = j.id AND s.state <> {SUCCEEDED} OFFSET 0) s
+WHERE j.seq > current_setting('meshwork.indexed_seq')::bigint AND j.origin = '{TIMER}' AND j.key IS NOT NULL ON CONFLICT DO NOTHING;
+
+-- Every turn writes its whole state, and the default compression of a large one takes longer than the rest of the turn.
+DO $$ BEGIN
+    IF EXISTS (SELECT FROM pg_settings WHERE name = 'default_toast_compression' AND 'lz4' = ANY (enumvals)) THEN
+        EXECUTE 'ALTER TABLE meshwork.states ALTER COLUMN record SET COMPRESSION lz4';
+    ELSE
+        ALTER TABLE meshwork.states ALTER COLUMN record SET STORAGE EXTERNAL;
+    END IF;
+END $$;
 
 -- The flags are null or true.
 ALTER TABLE meshwork.job_states

@@ -1,0 +1,128 @@
+//! Executes the [operators' reads of actors](meshwork_protocol::store::roster).
+
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::store::roster::{
+    ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow,
+};
+use meshwork_protocol::store::turns::State;
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::reads::Read;
+use super::rows::{RowError, job_id, list, millis, unsigned};
+use super::step::{Step, step};
+
+/// Steps from each serial key to the next, however many jobs it has.
+const KEYS: &str = r#"
+    WITH RECURSIVE k(tenant, key, is_message, next, nth) AS (
+        SELECT $1 COLLATE "C", NULL::text COLLATE "C", false, $2 COLLATE "C", 0
+        UNION ALL SELECT n.*, n.serial_key || chr(1), k.nth + 1 FROM k CROSS JOIN LATERAL (
+            SELECT s.tenant, s.serial_key, s.is_message IS TRUE FROM meshwork.job_states s
+            WHERE (s.tenant, s.serial_key) >= (k.tenant, k.next) AND s.serial_key IS NOT NULL AND s.state IN ({UNFINISHED})
+            ORDER BY s.tenant, s.serial_key, s.due_by & {BEHIND}, s.seq LIMIT 1
+        ) n WHERE k.nth < $3
+    )
+    SELECT tenant, key, is_message FROM k WHERE nth > 0 UNION ALL (
+        SELECT a.tenant, a.key, true FROM meshwork.states a WHERE (a.tenant, a.key) >= ($1, $2) ORDER BY a.tenant, a.key LIMIT $3
+    )"#;
+
+/// `octet_length` does not fetch a large record, so those beyond the limit cost nothing.
+const ACTORS: &str = "
+    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
+    SELECT a.version, a.record, m.*, t.* FROM c CROSS JOIN (
+        SELECT u.*, a.*, sum(octet_length(a.record)) OVER (ORDER BY u.nth ROWS UNBOUNDED PRECEDING EXCLUDE CURRENT ROW) AS bytes_before
+        FROM unnest($1::text[], $2::text[]) WITH ORDINALITY u(tenant, key, nth) LEFT JOIN LATERAL (
+            SELECT a.version, a.record FROM meshwork.states a WHERE a.tenant = u.tenant AND a.key = u.key OFFSET 0
+        ) a ON true
+    ) a CROSS JOIN LATERAL (
+        SELECT count(*) AS messages, (array_agg(s.id))[1] AS first FROM (
+            SELECT s.id FROM meshwork.job_states s WHERE s.tenant = a.tenant AND s.serial_key = a.key AND s.state IN ({UNFINISHED})
+            ORDER BY s.due_by & {BEHIND}, s.seq LIMIT $3
+        ) s
+    ) m CROSS JOIN LATERAL (
+        SELECT array_agg(t.id) AS timers, array_agg((SELECT j.handler FROM meshwork.jobs j WHERE j.id = t.id)) AS handlers,
+            array_agg(greatest(t.due_ms - c.steady_ms + c.unix_ms, 0)) AS due_ms
+        FROM (SELECT * FROM meshwork.timers_of(a.tenant, a.key, c.unix_ms, c.steady_ms) ORDER BY seq DESC LIMIT {LISTED_TIMERS_MAX}) t
+    ) t WHERE coalesce(a.bytes_before, 0) <= $4 ORDER BY a.nth";
+
+const STUCK: &str = "
+    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
+    SELECT * FROM (
+        (SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
+        UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
+            (
+                SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s
+                WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
+            ) UNION ALL (
+                SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s
+                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {STEADY_CLOCK}
+                    AND s.due_ms <= c.steady_ms + $2 ORDER BY s.due_ms LIMIT $4
+            )
+        ) w
+    ) s WHERE s.serial_key IS NOT NULL AND strpos(s.error, $1) > 0";
+
+fn position(row: &Row) -> Result<Position, RowError> {
+    Ok((row.try_get(0)?, row.try_get(1)?))
+}
+
+impl Read for ListKeys {
+    fn query(&self) -> Step<'_> {
+        step!(KEYS, self.from.0.as_str(), self.from.1.as_str(), self.max as i64)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
+        let keys = rows.iter().map(|row| Ok((position(row)?, row.try_get(2)?)));
+        Ok(self.merge(keys.collect::<Result<Vec<_>, RowError>>()?))
+    }
+}
+
+fn actor(row: &Row) -> Result<ActorRow, RowError> {
+    let timers = list::<Uuid>(row, "timers")?.into_iter().zip(list::<&str>(row, "handlers")?);
+    let timers = timers.zip(list::<i64>(row, "due_ms")?).map(|((job, handler), due_ms)| {
+        Ok(TimerRow {
+            job: job_id(job),
+            handler: HandlerName::new(handler)?,
+            due_ms: unsigned(due_ms)?,
+        })
+    });
+    Ok(ActorRow {
+        state: State {
+            version: row.try_get::<_, Option<i64>>("version")?.unwrap_or(0),
+            record: row.try_get::<_, Option<&str>>("record")?.map(Into::into),
+        },
+        timers: timers.collect::<Result<_, RowError>>()?,
+        messages: row.try_get::<_, i64>("messages")?.try_into()?,
+        first: row.try_get::<_, Option<Uuid>>("first")?.map(job_id),
+    })
+}
+
+impl Read for ReadActors {
+    fn query(&self) -> Step<'_> {
+        let (tenants, keys): (Vec<&str>, Vec<&str>) =
+            self.keys.iter().map(|it| (it.tenant.as_str(), &*it.key)).unzip();
+        step!(ACTORS, tenants, keys, self.messages_max as i64, self.bytes_max as i64)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
+        rows.iter().map(actor).collect()
+    }
+}
+
+impl Read for FindStuck {
+    fn query(&self) -> Step<'_> {
+        let lanes: Vec<i32> =
+            self.lanes.iter().filter_map(|lane| lane.id.try_into().ok()).collect();
+        step!(
+            STUCK,
+            self.text,
+            millis(self.backoff),
+            lanes,
+            self.depth as i64,
+            self.held_max as i64
+        )
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
+        rows.iter().map(|row| Ok((position(row)?, row.try_get::<_, &str>(2)?.into()))).collect()
+    }
+}

@@ -1,0 +1,314 @@
+//! The turns of actors beside other transactions, lost replies and nodes of schema version 3.
+
+use std::sync::Arc;
+
+use futures_util::future::{join, join_all};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::{self, PostgresOptions};
+use meshwork_protocol::id::{Generation, Owner};
+use meshwork_protocol::job::{Due, JobSpec, JobState};
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::actors::*;
+use meshwork_protocol::store::*;
+use meshwork_test_support::postgres::proxy::{Loss, Proxy};
+use meshwork_test_support::stores::hosted::*;
+use meshwork_test_support::stores::*;
+use meshwork_test_support::wait::eventually;
+use serde_json::json;
+use tokio_postgres::Client;
+
+use super::fixtures::{self, client, database, open_for_node, released_database};
+
+const DONE: Closed = Closed::Done { has_more: false, undelivered: Vec::new() };
+const MORE: Closed = Closed::Done { has_more: true, undelivered: Vec::new() };
+
+/// Parts of the `Bind` messages of the two functions, which are recognized by their numbers of parameters.
+const OPEN_TURNS: &str = "\0\0\x08\0\x01\0\x01\0\x01";
+const CLOSE_TURNS: &str = "\0\0\x16\0\x01\0\x01\0\x01";
+
+/// A call that follows no read, and raises the version of the state by one.
+pub(super) fn counting(n: u64, key: &str, known: i64) -> CloseTurn {
+    CloseTurn { known, state: Some(version(known + 1)), unread: Some(0), ..calling(n, key) }
+}
+
+pub(super) fn leading(n: u64, token: u64, key: &str) -> CloseTurn {
+    CloseTurn { leader: Some((claim(n, token), answer(n))), ..CloseTurn::new(actor(key), 0) }
+}
+
+pub(super) fn firing(timer: u64, n: u64, key: &str) -> CloseTurn {
+    let fires = Some((id(timer), unclaimed(fired(n, key), "a")));
+    CloseTurn { fires, ..CloseTurn::new(actor(key), 0) }
+}
+
+pub(super) async fn close_all(
+    store: &StoreHandle,
+    owner: &Owner,
+    turns: impl IntoIterator<Item = CloseTurn>,
+) -> Vec<Closed> {
+    let turns = turns.into_iter().map(Arc::new).collect();
+    ask(store, CloseTurns { owner: owner.clone(), turns }).await.unwrap()
+}
+
+async fn enqueue(user: &Client, job: JobSpec) {
+    postgres::insert(user, "meshwork", &node("a"), &job).await.unwrap();
+}
+
+async fn assert_claims(store: &StoreHandle, owner: &Owner, key: &str, n: u64) {
+    let next = open(store, owner, claiming(key)).await.next;
+    assert!(matches!(&next, Next::Message(job) if job.claim() == claim(n, 1)), "{next:?}");
+}
+
+#[actix::test]
+async fn committed_message_is_ahead_of_a_call_before_it_is_settled() {
+    let t = Subject::postgres().await;
+    let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
+    user.batch_execute("BEGIN").await.unwrap();
+    enqueue(&user, message(1, "k")).await;
+    assert_eq!(close(store, &a, counting(2, "k", 0)).await, DONE);
+    user.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(close(store, &a, counting(3, "k", 1)).await, Closed::Conflict);
+    assert_eq!(open(store, &a, reading("k")).await.next, Next::Blocked);
+    assert_claims(store, &a, "k", 1).await;
+}
+
+#[actix::test]
+async fn blocked_and_rejected_turns_leave_the_rest_of_their_batch_alone() {
+    let t = Subject::postgres().await;
+    let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
+    let jobs = [message(1, "leader"), timer(2, "timer", 0)];
+    insert(store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    assert_claims(store, &a, "leader", 1).await;
+    assert_eq!(close(store, &a, counting(3, "state", 0)).await, DONE);
+    let locks = "BEGIN; SELECT FROM meshwork.states, meshwork.job_states FOR UPDATE";
+    user.batch_execute(locks).await.unwrap();
+    enqueue(&user, message(4, "call")).await;
+    enqueue(&user, spec(5)).await;
+
+    let blocked = [
+        counting(4, "call", 0),
+        counting(6, "state", 1),
+        CloseTurn { jobs: vec![unclaimed(spec(5), "a")], ..counting(7, "job", 0) },
+        leading(1, 1, "leader"),
+        firing(2, 8, "timer"),
+    ];
+    let free = (100..140).map(|n| counting(n, &n.to_string(), 0));
+    let turns = [counting(9, "\0", 0)].into_iter().chain(blocked.clone()).chain(free);
+    let expected = [vec![Closed::Declined; 4], vec![Closed::Conflict; 2], vec![DONE; 40]];
+    assert_eq!(close_all(store, &a, turns).await, expected.concat());
+    user.batch_execute("ROLLBACK").await.unwrap();
+    assert_eq!(close_all(store, &a, blocked).await, [DONE, DONE, DONE, DONE, MORE]);
+}
+
+#[actix::test]
+async fn turns_wait_for_no_slot_and_no_other_request_of_their_node() {
+    let t = Subject::postgres().await;
+    let (store, user, [a]) = (&t.store, client(&t).await, register(&t.store, ["a"]).await);
+    let jobs = [message(1, "k"), message(2, "k"), timer(3, "t", 0)];
+    insert(store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    let slots =
+        "BEGIN; SELECT meshwork.lock_slots('{default k, default t, default c, default i}', true)";
+    user.batch_execute(slots).await.unwrap();
+    let waiting = insert(store, &a, vec![unclaimed(message(9, "i"), "a")]);
+    let turns = async {
+        assert_claims(store, &a, "k", 1).await;
+        let turns = [leading(1, 1, "k"), firing(3, 4, "t"), counting(5, "c", 0)];
+        assert_eq!(close_all(store, &a, turns).await, [MORE, Closed::Conflict, DONE]);
+        assert_eq!(open(store, &a, claiming("k")).await.next, Next::Blocked);
+        user.batch_execute("ROLLBACK").await.unwrap();
+    };
+    join(waiting, turns).await;
+    assert!(claim_due(store, &a, 9).await.iter().any(|job| job.spec.id == id(2)));
+}
+
+#[actix::test]
+async fn id_that_races_as_a_call_and_as_an_insert_is_applied_once() {
+    let t = Subject::postgres().await;
+    let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
+    for n in 0..100 {
+        let key = n.to_string();
+        let call = async {
+            // Reads of varying number shift the call against the insert.
+            join_all((0..n % 4).map(|_| open(store, &a, reading(&key)))).await;
+            close(store, &a, counting(n, &key, 0)).await
+        };
+        let raced = join(call, insert(store, &a, vec![unclaimed(message(n, &key), "a")])).await;
+        let Opened { state, next, .. } = open(store, &a, reading(&key)).await;
+        let outcomes = [
+            ((DONE, vec![Inserted::Duplicate]), version(1), Next::Nothing),
+            ((Closed::Declined, vec![Inserted::Unclaimed]), version(0), Next::Blocked),
+        ];
+        let outcome = (raced, state, next);
+        assert!(outcomes.contains(&outcome), "{n}: {outcome:?}");
+    }
+}
+
+#[actix::test]
+async fn hosts_that_write_the_same_keys_in_opposite_orders_lose_no_update() {
+    let database = database(&SERVER);
+    let host = async |name, keys: [&str; 5], first: u64| {
+        let store = fixtures::open(&SERVER.url(&database)).await;
+        let ([me], mut done) = (register(&store, [name]).await, 0);
+        for round in 0..40 {
+            let turns = keys.map(reading).into();
+            let read = OpenTurns { owner: me.clone(), accepts: handlers(), turns };
+            let opened = keys.into_iter().zip(ask(&store, read).await.unwrap());
+            let turns = opened.zip(first + 5 * round..);
+            let turns = turns.map(|((key, it), n)| counting(n, key, it.state.version));
+            done += close_all(&store, &me, turns).await.iter().filter(|it| **it == DONE).count();
+        }
+        done
+    };
+    let (a, b) =
+        join(host("a", ["1", "2", "3", "4", "5"], 0), host("b", ["5", "4", "3", "2", "1"], 1_000))
+            .await;
+    let stored = "SELECT sum(version), (SELECT count(*) FROM meshwork.job) FROM meshwork.states";
+    assert_eq!(SERVER.ask(&database, stored), format!("{0}|{0}", a + b));
+}
+
+#[actix::test]
+async fn message_that_arrives_while_its_key_is_freed_is_never_stranded() {
+    let t = Subject::postgres().await;
+    let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
+    insert(store, &a, vec![unclaimed(message(0, "k"), "a")]).await;
+    for n in 0..100 {
+        assert_eq!(super::flows::begin(store, &a, 9).await, [claim(n, 1)]);
+        let turn = async {
+            join_all((0..n % 3).map(|_| open(store, &a, reading("k")))).await;
+            close(store, &a, leading(n, 1, "k")).await
+        };
+        let next = insert(store, &a, vec![unclaimed(message(n + 1, "k"), "a")]);
+        if join(turn, next).await.0 == Closed::Conflict {
+            assert_eq!(close(store, &a, leading(n, 1, "k")).await, MORE);
+        }
+    }
+}
+
+#[actix::test]
+async fn repeated_turns_take_effect_once() {
+    for (loss, of_call) in [(Loss::Request, DONE), (Loss::Reply, Closed::Declined)] {
+        let proxy = Proxy::start(SERVER.port()).await;
+        let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
+        let [a] = register(store, ["a"]).await;
+        insert(store, &a, vec![unclaimed(message(1, "k"), "a")]).await;
+        proxy.lose(OPEN_TURNS, loss);
+        assert_claims(store, &a, "k", 1).await;
+        proxy.lose(CLOSE_TURNS, loss);
+        let leader = CloseTurn { state: Some(version(1)), ..leading(1, 1, "k") };
+        assert_eq!(close_all(store, &a, [leader, counting(2, "c", 0)]).await, [DONE, of_call]);
+        let rows = ask(store, Lookup { jobs: vec![id(1), id(2)] }).await.unwrap();
+        let rows: Vec<_> = rows.iter().map(|row| (row.state, row.attempts)).collect();
+        assert_eq!(rows, [(JobState::Succeeded, 1); 2]);
+    }
+}
+
+#[actix::test]
+async fn deleted_timer_is_not_taken_for_a_lost_commit() {
+    let proxy = Proxy::start(SERVER.port()).await;
+    let store = &fixtures::open(&proxy.url(&database(&SERVER))).await;
+    let [a] = register(store, ["a"]).await;
+    insert(store, &a, vec![unclaimed(timer(1, "k", 0), "a")]).await;
+    assert_eq!(claim_due(store, &a, 1).await.len(), 1);
+    assert_eq!(close(store, &a, firing(1, 2, "k")).await, MORE);
+    proxy.lose(OPEN_TURNS, Loss::Request);
+    assert_claims(store, &a, "k", 2).await;
+}
+
+#[actix::test]
+async fn guest_notifies_the_host_of_a_few_due_messages_and_announces_the_rest() {
+    let database = database(&SERVER);
+    let (store, mut notices) = open_for_node(&SERVER.url(&database), "a").await;
+    let [a, _] = register(&store, ["a", "b"]).await;
+    while notices.next().await != Some(Notice::Listening(true)) {}
+    let guest = Owner { node: node("guest"), generation: Generation(0) };
+    let mut heard = async |owner: &Owner, jobs: Vec<JobSpec>, to: &str| {
+        insert(&store, owner, jobs.into_iter().map(|job| unclaimed(job, to)).collect()).await;
+        SERVER.ask(&database, "NOTIFY meshwork, 'a 0 0'");
+        let mut heard = Vec::new();
+        loop {
+            match notices.next().await.unwrap() {
+                Notice::Message { address, .. } => heard.push(address.to_string()),
+                Notice::Announced { .. } => heard.push("announced".into()),
+                _ => return heard.join(", "),
+            }
+        }
+    };
+    assert_eq!(heard(&guest, vec![message(1, "k 1"), message(2, "l")], "a").await, "k 1, l");
+    assert_eq!(heard(&guest, vec![message(3, "k")], "b").await, "");
+    assert_eq!(heard(&a, vec![message(4, "k")], "a").await, "");
+    assert_eq!(heard(&guest, vec![message(5, "k"), spec(6)], "a").await, "k, announced");
+    assert_eq!(heard(&guest, vec![message(7, "k")], "gone").await, "announced");
+    let later = JobSpec { due: Due::After { ms: 9_000 }, ..message(8, "k") };
+    assert_eq!(heard(&guest, vec![later], "a").await, "announced");
+    assert_eq!(heard(&guest, (10..30).map(|n| message(n, "k")).collect(), "a").await, "announced");
+    SERVER.ask(&database, "UPDATE meshwork.nodes SET generation_of_4 = NULL WHERE id = 'b'");
+    assert_eq!(heard(&guest, vec![message(9, "k")], "a").await, "k, announced");
+}
+
+/// Returns the statement with which a node of schema version 3 sets the timer `n`, or fires another one as the message `n`.
+fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
+    let serial_key = fires.map(|_| "k");
+    let job = json!({
+        "id": id(n), "handler": "digest", "tenant": "default", "priority": 0, "max_attempts": 1,
+        "origin": "(timer)", "enqueued_ms": 0, "claim": false, "pinned": true, "affinity": "sql",
+        "key": "k", "serial_key": serial_key, "delay_ms": delay_ms, "position": 1, "after": [],
+    });
+    let turn = json!([{
+        "token": fires.map(|_| 1), "finished": fires.map(id).as_slice(), "results": ["null"],
+        "jobs": [&job], "arguments": ["1"], "related": fires.map(|_| &job).as_slice(),
+    }]);
+    format!("SELECT meshwork.post(epoch, 1000, '{turn}') FROM meshwork.store")
+}
+
+#[actix::test]
+async fn timers_of_older_nodes_are_listed_until_their_messages_finish() {
+    let t = Subject::postgres().await;
+    let (store, [a]) = (&t.store, register(&t.store, ["a"]).await);
+    let rows = || SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.timers");
+    for n in [1, 3, 5] {
+        SERVER.ask(&t.database(), &old_turn(n, 0, None));
+        assert_eq!(open(store, &a, reading("k")).await.timers, [id(n)]);
+        claim_due(store, &a, 1).await;
+        assert_eq!(start(store, &a, vec![claim(n, 1)]).await, [true]);
+        SERVER.ask(&t.database(), &old_turn(n + 1, 0, Some(n)));
+        assert_eq!(open(store, &a, claiming("k")).await.timers, [id(n + 1)]);
+        assert_eq!(close(store, &a, leading(n + 1, 1, "k")).await, DONE);
+        assert_eq!(rows(), "1", "the rows of finished timers do not pile up");
+    }
+    assert_eq!(close(store, &a, counting(9, "k", 0)).await, DONE);
+    ask(store, Delete { jobs: vec![id(6)] }).await.unwrap();
+    assert_eq!(rows(), "0");
+}
+
+#[actix::test]
+async fn migration_finds_the_timers_from_before_and_during_it() {
+    let database = released_database(&SERVER, 3);
+    let (url, later) = (SERVER.url(&database), 3_600_000);
+    let before = [
+        "UPDATE meshwork.store SET server = meshwork.server()",
+        &old_turn(1, 0, None),
+        &old_turn(2, later, None),
+        &old_turn(3, later, None),
+        &format!(
+            "UPDATE meshwork.job_states SET state = 7, finished_ms = 1 WHERE id = '{}'",
+            id(3)
+        ),
+        "SELECT setval('meshwork.jobs_seq_seq', 1000000), meshwork.enqueue('other', '1')",
+    ];
+    SERVER.ask(&database, &before.join(";"));
+    let (old, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    old.batch_execute("BEGIN; LOCK TABLE meshwork.store IN ACCESS SHARE MODE").await.unwrap();
+    let during = async {
+        let waiting = "SELECT count(*) FROM pg_locks WHERE relation = 'meshwork.store'::regclass AND NOT granted";
+        eventually("the migration waits", async || SERVER.ask(&database, waiting) != "0").await;
+        old.batch_execute(&format!("{}; COMMIT", old_turn(4, later, None))).await.unwrap();
+    };
+    let migrated = fixtures::connect(PostgresOptions::new(&url).unwrap());
+    let store = &join(migrated, during).await.0.unwrap();
+    let [a] = register(store, ["a"]).await;
+    let opened = open(store, &a, reading("k")).await;
+    assert_eq!(opened.timers, [4, 2, 1].map(id));
+    assert!(matches!(opened.next, Next::Timer { spec, .. } if spec.id == id(1)));
+    ask(store, Replay { jobs: vec![id(3)] }).await.unwrap();
+    assert_eq!(open(store, &a, reading("k")).await.timers, [4, 3, 2, 1].map(id));
+}
