@@ -90,6 +90,8 @@ fn run(command: Command) -> ExitCode {
         Command::Retry(args) => cli::jobs::retry::run(&args),
         Command::Signal(args) => cli::jobs::signal::run_signal(&args),
         Command::Actor(args) => cli::jobs::actor::run_actor(&args),
+        Command::Actors(args) => cli::jobs::actors::run_actors(&args),
+        Command::Singletons(args) => cli::jobs::singletons::run_singletons(&args),
         Command::Cancel(args) => cli::jobs::change::run_cancel(&args),
         Command::Prune(args) => cli::jobs::change::run_prune(&args),
         Command::Limits(args) => cli::jobs::limits::run(&args),

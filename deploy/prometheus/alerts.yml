@@ -210,6 +210,23 @@ groups:
           summary: Flows are halted, and wait for an operator
           action: Read the errors with `meshwork jobs --halted`, fix the cause, and run `meshwork retry --halted`. Cancel a flow to compensate it instead.
 
+      # The search for such actors is bounded, so a single count may miss them.
+      - alert: MeshworkActorsUnreadable
+        expr: max(max_over_time(meshwork_unreadable_actors[3m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Messages wait because no node can read the state of their actors
+          action: Read the error on the overview or with `meshwork actors`. Deploy a release that can read the states, or replace them, as `meshwork runbook unreadable-actor` explains.
+
+      - alert: MeshworkSingletonFailing
+        expr: max(meshwork_attention{kind="failing_singleton"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A singleton is halted or keeps failing
+          action: Run `meshwork singletons` to find it and its error. Fix the cause, and run `meshwork singletons NAME --resume`.
+
       - alert: MeshworkScheduleMissed
         expr: max(meshwork_attention{kind="missed_schedule"}) > 0
         for: 2m

@@ -177,3 +177,28 @@ tests:
             exp_annotations:
               summary: The queue counts are 20m 0s old
               action: Alerts and autoscaling are using outdated counts. Look on the dashboard's overview for the store's error, and check whether the database is overloaded.
+
+  # An actor is unreadable, although one count misses it, and a singleton fails. Both are repaired.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_unreadable_actors{instance="a"}', values: 1 1 1 0 1 1 1 1 0+0x9}
+      - {series: 'meshwork_attention{instance="a",kind="failing_singleton"}', values: 1+0x7 0+0x9}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeshworkActorsUnreadable, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MeshworkActorsUnreadable
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Messages wait because no node can read the state of their actors
+              action: Read the error on the overview or with `meshwork actors`. Deploy a release that can read the states, or replace them, as `meshwork runbook unreadable-actor` explains.
+      - {eval_time: 12m, alertname: MeshworkActorsUnreadable, exp_alerts: []}
+      - {eval_time: 1m, alertname: MeshworkSingletonFailing, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MeshworkSingletonFailing
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: A singleton is halted or keeps failing
+              action: Run `meshwork singletons` to find it and its error. Fix the cause, and run `meshwork singletons NAME --resume`.
+      - {eval_time: 12m, alertname: MeshworkSingletonFailing, exp_alerts: []}

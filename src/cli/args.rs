@@ -93,6 +93,8 @@ pub(crate) enum Command {
     Cancel(CancelArgs),
     Signal(crate::cli::jobs::signal::SignalArgs),
     Actor(crate::cli::jobs::actor::ActorArgs),
+    Actors(crate::cli::jobs::actors::ActorsArgs),
+    Singletons(crate::cli::jobs::singletons::SingletonsArgs),
     Prune(PruneArgs),
     Queues(QueuesArgs),
     Pause(PauseArgs),

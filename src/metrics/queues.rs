@@ -153,6 +153,12 @@ impl Gauges<'_> {
 
         let halted = Some(overview.totals.halted as f64);
         self.single("halted_flows", "Flows that wait for an operator to resume them.", halted)?;
+        let unreadable = Some(overview.unreadable_actors as f64);
+        self.single(
+            "unreadable_actors",
+            "Actors whose state no node can read, at least.",
+            unreadable,
+        )?;
         let age = seconds(overview.now_ms.saturating_sub(counted_ms)) + age.as_secs_f64();
         self.single("queue_counts_age_seconds", "Time since the jobs were counted.", Some(age))?;
         let size = overview.store.size_bytes.map(|bytes| bytes as f64);

@@ -4,6 +4,7 @@
 //! method that fails returns the error of its first failed store request, and is safe to repeat,
 //! except for a rewind.
 
+mod actors;
 mod changes;
 mod controls;
 mod flows;
@@ -11,6 +12,7 @@ mod reads;
 mod retries;
 mod rewinds;
 mod search;
+mod singletons;
 
 use actix::Recipient;
 

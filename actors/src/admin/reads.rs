@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 use std::ops::Not;
 
-use meshwork_protocol::durable::Record;
 use meshwork_protocol::flow::notes::listed;
-use meshwork_protocol::id::{JobId, QueueName, Tenant};
+use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::limits::{
@@ -16,13 +14,11 @@ use meshwork_protocol::store::limits::{
 use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::LimitStatus;
 use meshwork_protocol::store::search::{Hit, Scan, flow_version};
-use meshwork_protocol::store::turns::{ReadTurn, StateKey};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     CountJobs, Counts, Describe, FoundJob, JobDetails, JobPage, JobRecord, JobRow, JobStatus,
     JobSummary, ListJobs, ListLimits, ListNodes, ListPlace, ListQueues, Lookup, NodeStatus,
-    QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadWaits, StepRecord, StoreError,
-    StoreResult,
+    QueueStatus, ReadJob, ReadOptions, ReadPrerequisites, ReadWaits, StepRecord, StoreResult,
 };
 use serde::Serialize;
 
@@ -85,19 +81,6 @@ impl Admin<'_> {
     /// Reads a job's record. The id of a duplicate from the inbox gives the job that holds its key.
     pub async fn record(self, job: JobId) -> StoreResult<Option<JobRecord>> {
         self.store.call(ReadJob { job }).await
-    }
-
-    /// Reads the committed record of the durable actor with this address.
-    pub async fn actor(self, tenant: Tenant, address: &str) -> StoreResult<Option<Record>> {
-        if !address.contains('/') || address.len() > KEY_BYTES_MAX || address.contains('\0') {
-            return Ok(None);
-        }
-        let (state, _) =
-            self.store.call(ReadTurn::state(StateKey { tenant, key: address.into() })).await?;
-        let record = state.record.as_deref().map(serde_json::from_str).transpose();
-        record.map_err(|e| {
-            StoreError::Unusable(format!("the record of {address:?} cannot be read: {e}"))
-        })
     }
 
     /// Reads a job with its options, which include up to `after_max` prerequisites.

@@ -6,8 +6,8 @@ use actix_rt::time::Instant;
 use meshwork_protocol::store::limits::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
 use meshwork_protocol::store::search::{Grouper, Hit, Scan, Scanned, Walk};
 use meshwork_protocol::store::{
-    ErrorGroups, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon, ReadOptions, SearchCursor,
-    SearchPage, StoreResult,
+    ErrorGroups, FoundJob, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon, ReadOptions,
+    SearchCursor, SearchPage, StoreResult,
 };
 
 use super::Admin;
@@ -42,15 +42,20 @@ impl<'a> Admin<'a> {
         let mut page = SearchPage::default();
         page.next = walk.cursor();
         page.cut_short = page.next.is_some() && hits.len() < max;
-        page.jobs = hits.into_iter().map(|(_, hit)| hit.into()).collect();
-        let jobs = page.jobs.iter().map(|job| job.id).collect();
-        let read = ReadOptions { jobs, after_max: LISTED_PREREQUISITES_MAX };
-        for (job, options) in page.jobs.iter_mut().zip(self.store.call(read).await?) {
+        page.jobs =
+            self.with_options(hits.into_iter().map(|(_, hit)| hit.into()).collect()).await?;
+        Ok(page)
+    }
+
+    /// Adds their options to `jobs`, and omits those that have been deleted since they were found.
+    pub(super) async fn with_options(self, mut jobs: Vec<FoundJob>) -> StoreResult<Vec<FoundJob>> {
+        let ids = jobs.iter().map(|job| job.id).collect();
+        let read = ReadOptions { jobs: ids, after_max: LISTED_PREREQUISITES_MAX };
+        for (job, options) in jobs.iter_mut().zip(self.store.call(read).await?) {
             job.options = options;
         }
-        // A job without options was deleted after the scan.
-        page.jobs.retain(|job| !job.options.is_empty());
-        Ok(page)
+        jobs.retain(|job| !job.options.is_empty());
+        Ok(jobs)
     }
 
     /// Counts the jobs that match `query`, or continues a count at `cursor`.

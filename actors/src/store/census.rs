@@ -6,12 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use meshwork_protocol::id::{HandlerName, QueueName};
+use meshwork_protocol::durable::Holder;
+use meshwork_protocol::durable::roster::limits::{ACTORS_STEP, BYTES_STEP, SINGLETONS_MAX};
+use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
+use meshwork_protocol::overview::actors::{add_singletons, add_unreadable, find_unreadable};
 use meshwork_protocol::overview::count::{Budget, Count, Findings};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
 use meshwork_protocol::store::census::{
     LANES_MAX, Lane, ListLanes, Part, ReadBasis, SampleArrivals, SampleJobs, Sampled, ScanJobs,
 };
+use meshwork_protocol::store::roster::{ListKeys, ReadActors, after};
 use meshwork_protocol::store::{HandlersOf, StoreResult};
 
 use super::messages::{StoreHandle, StoreRequest};
@@ -32,6 +36,10 @@ pub async fn take_census(
 ) -> StoreResult<Findings> {
     // This goes first, because it waits for the jobs in SQLite's inbox.
     let lanes = lanes(store).await?;
+    let mut unreadable = BTreeMap::new();
+    for request in find_unreadable(budget, &lanes) {
+        unreadable.extend(store.call(request).await?);
+    }
     let basis = store.call(ReadBasis).await?;
     let mut sets = Vec::new();
     for &digest in &basis.sets {
@@ -55,7 +63,37 @@ pub async fn take_census(
             count.arrived(&sample, found);
         }
     }
-    Ok(count.finish(&sets, paused, known))
+    let mut findings = count.finish(&sets, paused, known);
+    add_unreadable(&mut findings, &unreadable);
+    add_singletons(&mut findings, &read_singletons(store).await?);
+    Ok(findings)
+}
+
+/// Reads the records of the singletons, by name. A damaged record is skipped.
+pub(crate) async fn read_singletons(store: &StoreHandle) -> StoreResult<Vec<(String, Holder)>> {
+    let (tenant, mut singletons) = (Tenant::default_tenant().to_string(), Vec::new());
+    let mut from = (tenant.clone(), Holder::KEY_PREFIX.to_owned());
+    for _ in 0..SINGLETONS_MAX.div_ceil(ACTORS_STEP) {
+        let listed = store.call(ListKeys { from, max: ACTORS_STEP }).await?;
+        let names = listed.iter().map_while(|((of, key), _)| {
+            key.strip_prefix(Holder::KEY_PREFIX).filter(|_| *of == tenant)
+        });
+        let names: Vec<_> = names.collect();
+        if names.is_empty() {
+            break;
+        }
+        let keys = names.iter().copied().map(Holder::key).collect();
+        let rows = store.call(ReadActors { keys, messages_max: 1, bytes_max: BYTES_STEP }).await?;
+        for (name, row) in names.iter().zip(&rows).filter(|(_, row)| row.state.record.is_some()) {
+            singletons
+                .extend(Holder::decode(&row.state).map(|holder| ((*name).to_owned(), holder)));
+        }
+        if names.len() < ACTORS_STEP {
+            break;
+        }
+        from = after(&listed[ACTORS_STEP - 1].0);
+    }
+    Ok(singletons)
 }
 
 /// Counts the halted flows of each handler exactly, without reading other flows.

@@ -20,6 +20,7 @@ use meshwork_protocol::store::nodes::{
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
@@ -176,6 +177,9 @@ store_handle! {
     scan_jobs: ScanJobs,
     sample_jobs: SampleJobs,
     sample_arrivals: SampleArrivals,
+    find_stuck: FindStuck,
+    list_keys: ListKeys,
+    read_actors: ReadActors,
     next_due: NextDue,
     handlers_of: HandlersOf,
     unserved: Unserved,

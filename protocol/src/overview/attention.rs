@@ -64,6 +64,10 @@ pub enum AttentionKind {
     Limit,
     /// A mistake in code or input has stopped flows that have compensations.
     HaltedFlow,
+    /// No node can read the state of some durable actors, so their messages wait.
+    UnreadableActor,
+    /// A singleton keeps failing, or is halted because its nodes have crashed.
+    FailingSingleton,
 }
 
 impl AttentionKind {
@@ -84,7 +88,11 @@ impl AttentionKind {
     /// Iterates over all kinds.
     #[doc(hidden)]
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::HaltedFlow])
+        Self::ALL.into_iter().chain([
+            Self::HaltedFlow,
+            Self::UnreadableActor,
+            Self::FailingSingleton,
+        ])
     }
 
     /// Returns the name of the kind, as shown in JSON and metrics.
@@ -100,6 +108,8 @@ impl AttentionKind {
             Self::MissedSchedule => "missed_schedule",
             Self::Limit => "limit",
             Self::HaltedFlow => "halted_flow",
+            Self::UnreadableActor => "unreadable_actor",
+            Self::FailingSingleton => "failing_singleton",
         }
     }
 }
@@ -135,6 +145,9 @@ pub struct Attention {
     pub schedule: Option<String>,
     /// The limit concerned.
     pub limit: Option<LimitTarget>,
+    /// The name of the singleton, or of the type of durable actors, concerned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actor: Option<String>,
     /// When the problem began or was first seen, in milliseconds since the Unix epoch. The mesh looks
     /// at least once a minute. It is set in every item of an overview.
     pub since_ms: Option<u64>,
@@ -142,8 +155,19 @@ pub struct Attention {
 
 impl Attention {
     pub(super) fn new(kind: AttentionKind, severity: Urgency, message: String) -> Self {
-        let (queue, handler, node, schedule, limit) = Default::default();
-        Self { kind, severity, message, queue, handler, node, schedule, limit, since_ms: None }
+        let (queue, handler, node, schedule, limit, actor) = Default::default();
+        Self {
+            kind,
+            severity,
+            message,
+            queue,
+            handler,
+            node,
+            schedule,
+            limit,
+            actor,
+            since_ms: None,
+        }
     }
 
     /// Identifies the problem from one overview to the next, while its figures change.
@@ -156,7 +180,7 @@ impl Attention {
             self.queue,
             self.handler,
             self.node,
-            self.schedule,
+            self.schedule.as_ref().or(self.actor.as_ref()),
             self.limit
         ])
         .to_string()

@@ -63,6 +63,9 @@ pub struct Census {
     pub labels: Vec<QueueName>,
     /// The items that need attention and were found by the count.
     pub attention: Vec<Attention>,
+    /// The number of actors that were found with an unreadable state.
+    #[serde(default)]
+    pub unreadable_actors: u64,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -116,6 +119,7 @@ impl Census {
             totals,
             labels,
             attention,
+            unreadable_actors: findings.unreadable_actors,
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: Some(findings.due),

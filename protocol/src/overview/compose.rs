@@ -49,6 +49,9 @@ pub struct Overview {
     pub queues_omitted: usize,
     /// The sum of all queues, including the omitted ones.
     pub totals: Workload,
+    /// The number of durable actors whose messages wait because no node can read their state. The search
+    /// for them is bounded, so there may be more.
+    pub unreadable_actors: u64,
     /// The nodes that hold a lease or have recently stopped responding, by name.
     pub nodes: Vec<NodeOverview>,
     /// The health of the store.
@@ -232,6 +235,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         queues,
         queues_omitted: census.queues_omitted,
         totals,
+        unreadable_actors: census.unreadable_actors,
         nodes,
         store,
         labels: census.labels.clone(),

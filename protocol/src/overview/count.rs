@@ -66,6 +66,8 @@ pub struct Findings {
     pub due: Table<u64>,
     /// The halted flows, the jobs that no node can run, and the limits that hold jobs back.
     pub attention: Vec<Attention>,
+    /// The number of actors that were found with an unreadable state.
+    pub unreadable_actors: u64,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -314,6 +316,7 @@ impl Count {
             totals,
             due: self.due_by_handler(),
             attention: holds.attention(),
+            unreadable_actors: 0,
             size_bytes: self.basis.size_bytes,
             oldest_snapshot_ms: self.basis.oldest_snapshot_ms,
             cost_max: Duration::from_micros(4 * self.rows as u64 + 100 * self.lookups as u64),

@@ -4,6 +4,7 @@
 //! the jobs from which larger numbers are estimated, and [`census`] decides who counts and when.
 //! [`compose`] combines a census with the facts that are cheap to read afresh.
 
+pub mod actors;
 pub mod attention;
 pub mod census;
 pub mod compose;

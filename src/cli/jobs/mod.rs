@@ -9,6 +9,7 @@
 //! it has no key, on the hash ring of the nodes that hold a lease.
 
 pub(crate) mod actor;
+pub(crate) mod actors;
 pub(crate) mod args;
 pub(crate) mod change;
 pub(crate) mod dead;
@@ -22,4 +23,5 @@ pub(crate) mod queues;
 pub(crate) mod retry;
 pub(crate) mod show;
 pub(crate) mod signal;
+pub(crate) mod singletons;
 mod spec;

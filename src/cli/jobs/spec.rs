@@ -61,7 +61,7 @@ impl Maker {
 
 /// Removes the whitespace between the tokens of pretty-printed JSON. Numbers and the order of keys stay
 /// as they are.
-fn compact(json: &RawValue) -> Box<RawValue> {
+pub(super) fn compact(json: &RawValue) -> Box<RawValue> {
     let (mut text, mut is_in_string, mut is_escaped) = (json.get().to_owned(), false, false);
     text.retain(|c| {
         is_in_string ^= c == '"' && !is_escaped;

@@ -1,5 +1,6 @@
 //! The handle to a running node, [`Mesh`](mesh::Mesh), and the types that its methods return.
 
+mod actors;
 pub(super) mod context;
 pub(super) mod health;
 mod limits;

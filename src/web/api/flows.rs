@@ -1,4 +1,4 @@
-//! The routes that send a signal, follow a job and read a durable actor.
+//! The routes that send a signal and follow a job.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,10 +11,8 @@ use actix_web::web::Bytes;
 use futures_util::stream::{self, StreamExt};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::request::signal::{SignalError, SignalJson};
-use meshwork_protocol::durable::address;
-use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::Leases;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -23,7 +21,6 @@ use super::fields::Fields;
 use super::new_job;
 use super::outcome::Outcome;
 use crate::web::audit;
-use crate::web::redaction::JobPart;
 use crate::web::refusal::Refusal;
 
 /// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
@@ -93,32 +90,4 @@ fn event(name: &str, data: &impl Serialize) -> Bytes {
     let data =
         serde_json::to_string(data).expect("all keys are strings").replace(['\n', '\r'], " ");
     format!("event: {name}\ndata: {data}\n\n").into()
-}
-
-pub(super) async fn actor(call: Call) -> Reply {
-    #[derive(Deserialize)]
-    struct Path {
-        name: String,
-        key: String,
-    }
-    #[derive(Serialize)]
-    struct Body<T> {
-        actor: Option<T>,
-    }
-
-    let Path { name, key } =
-        call.request.match_info().load().map_err(|e| Refusal::bad("key", e))?;
-    if name.contains('/') {
-        return Err(Refusal::bad("name", "the name of an actor has no `/`"));
-    }
-    let (tenant, address) =
-        (call.query.text("tenant")?.unwrap_or_else(Tenant::default_tenant), address(&name, &key));
-    let mut actor =
-        call.page.look_up(async move |admin| Ok(admin.actor(tenant, &address).await?)).await?;
-    if let Some(record) = &mut actor {
-        let mut state = record.state.get().into();
-        call.page.access.redaction().apply(&name, JobPart::ActorState, &mut state);
-        record.state = RawValue::from_string((*state).into()).unwrap_or_default();
-    }
-    ok(Body { actor })
 }

@@ -3,6 +3,7 @@
 //! `routes` holds the table of routes. It authenticates each request and reads its input, so a handler
 //! receives a `Call` that has passed those checks.
 
+mod actors;
 mod call;
 mod changes;
 mod controls;

@@ -8,11 +8,14 @@ use actix_web::web::{self, Bytes, Payload};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::limits::ARGUMENT_BYTES_MAX;
+use meshwork_protocol::store::limits::STATE_BYTES_MAX;
 
 use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::FILTER;
-use super::{changes, controls, detail, enqueue, flows, outcome, overview, schedules, search};
+use super::{
+    actors, changes, controls, detail, enqueue, flows, outcome, overview, schedules, search,
+};
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
 use crate::web::dashboard::Anybody;
@@ -22,6 +25,7 @@ const OPENAPI: &str = include_str!("openapi.json");
 /// Room for 1,000 job ids, however the JSON is indented.
 const BODY_BYTES_MAX: usize = 64 << 10;
 const JOB_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + BODY_BYTES_MAX;
+const ACTOR_BYTES_MAX: usize = STATE_BYTES_MAX + BODY_BYTES_MAX;
 
 struct Route {
     /// `GET` requires a viewer, and every other method an operator.
@@ -68,7 +72,12 @@ const ROUTES: &[Route] = routes! {
     POST "/jobs/{id}/cancel" => changes::cancel,
     POST "/jobs/{id}/run-now" => changes::run_now,
     POST "/signals" body JOB_BYTES_MAX => flows::signal,
-    GET "/actors/{name}/{key}" [&["tenant"]] => flows::actor,
+    GET "/actors" [&["name", "tenant", "prefix", "limit", "cursor"]] => actors::list,
+    GET "/actors/{name}/{key}" [&["tenant"]] => actors::read,
+    PUT "/actors/{name}/{key}" [&["tenant"]] body ACTOR_BYTES_MAX => actors::replace,
+    DELETE "/actors/{name}/{key}" [&["tenant", "version"]] => actors::delete,
+    GET "/singletons" => actors::singletons,
+    POST "/singletons/{name}/resume" => actors::resume_singleton,
     GET "/queues" => overview::queues,
     POST "/queues/{name}/pause" => controls::pause_queue,
     POST "/queues/{name}/resume" => controls::resume_queue,

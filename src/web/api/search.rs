@@ -6,7 +6,7 @@ use super::call::{Call, Reply, ok};
 use super::filter;
 use crate::web::redaction::Redaction;
 
-const LISTED_DEFAULT: usize = 50;
+pub(super) const LISTED_DEFAULT: usize = 50;
 const LISTED_MAX: usize = 500;
 
 pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {

@@ -173,6 +173,20 @@ async fn the_log_keeps_a_bulk_action_and_omits_a_job_that_was_encoded_twice() {
 }
 
 #[actix::test]
+async fn the_log_has_each_change_of_an_actor_but_not_its_state() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = start(folder.path(), NODE).await;
+    let body = json!({ "version": "0", "format": 3, "state": "s3cret" }).to_string();
+    for (status, body) in [(200, &body), (409, &body), (400, &json!(body).to_string())] {
+        api.expect(status, "PUT /actors/a/k", body).await;
+    }
+    node.interrupt().await;
+    let lines = audit_lines(folder.path());
+    assert!(lines.len() == 3 && !lines.concat().contains("s3cret"), "{lines:?}");
+    assert!(lines[0].contains("version: 0, format: 3"), "{lines:?}");
+}
+
+#[actix::test]
 async fn stalled_requests_cannot_take_the_connections_of_probes() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;

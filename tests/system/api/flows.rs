@@ -98,10 +98,8 @@ async fn check(place: Place, db: &str, store: Store, execute: impl Fn(SendSignal
     assert!(!detail.to_string().contains("s3cret"), "{detail}");
     assert_eq!(column(&detail["mailbox"], "pending"), json!(vec![false; 6]));
     let state = json!([{ "pin": "[redacted]" }, -2, "it's"]);
-    assert_eq!(
-        api.ok("GET /actors/diary/a%2Fb").await,
-        json!({ "actor": { "format": 0, "state": state } })
-    );
+    let actor = api.ok("GET /actors/diary/a%2Fb").await["actor"].take();
+    assert_eq!((&actor["format"], &actor["state"], actor.get("timers")), (&json!(0), &state, None));
     assert_eq!(api.ok("GET /actors/diary/a%2Fb?tenant=acme").await, json!({ "actor": null }));
     api.expect(400, "GET /actors/diary%2Fa/b", "").await;
     cli(0, "actor diary/a/b", r#"[{"pin":"s3cret"},-2,"it's"]"#);

@@ -1,6 +1,7 @@
 //! Tests of `/api/v1` over real sockets. Every response is validated against the OpenAPI file.
 
 mod access;
+mod actors;
 mod binary;
 mod client;
 mod contract;

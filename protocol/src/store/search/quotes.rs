@@ -1,13 +1,15 @@
 //! Finds the part of an error that may quote a job's data, so that a server which redacts that data can
 //! hide it. The leads contain no character that is special in a regular expression.
 
-/// The words that precede serde's message in the errors for arguments, step results and signals.
-const LEADS: [&str; 5] = [
+/// The words that precede serde's message in the errors for arguments, step results, signals and states.
+const LEADS: [&str; 7] = [
     "failed to decode the arguments: ",
     "cannot be decoded as ",
     "cannot be decoded: ",
     "JSON changes its arguments: ",
     "cannot be read back from its own JSON: ",
+    "its messages wait for a node that can: ",
+    "cannot be written as JSON and read back: ",
 ];
 
 /// The ways in which a command ends. Its stderr follows the next colon.

@@ -1,6 +1,6 @@
 // The list of problems at the top of the overview, each with a link and, where one exists, the remedy.
 
-import { drainNode, resumeQueue, triggerSchedule } from "./controls.js";
+import { drainNode, resumeQueue, resumeSingleton, triggerSchedule } from "./controls.js";
 import { editLimit } from "./limit-form.js";
 import { since } from "./parts.js";
 import { h } from "./preact.js";
@@ -19,7 +19,7 @@ const UNFOLDED_MAX = 6;
  * @param {Overview} overview
  * @returns {ComponentChildren[]}
  */
-function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
+function remedies({ kind, queue, handler, node, schedule, limit, actor }, overview) {
   /** @type {(text: string, ...to: Parameters<typeof href>) => ComponentChildren} */
   const link = (text, view, params) => h("a", { href: href(view, params) }, text);
   switch (kind) {
@@ -33,6 +33,10 @@ function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
       return [link("Show jobs", "jobs", { status: "retrying,dead", queue })];
     case "halted_flow":
       return [link("Show flows", "jobs", { status: "retrying", halted: "true", queue, handler })];
+    case "unreadable_actor":
+      return [link("Show messages", "jobs", { status: "due,running,retrying", error: `the state of \`${actor}/` })];
+    case "failing_singleton":
+      return [actor && resumeSingleton(actor)];
     case "limit":
       return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
     case "missed_schedule":
@@ -47,8 +51,8 @@ function remedies({ kind, queue, handler, node, schedule, limit }, overview) {
 /** @param {{ overview: Overview }} props */
 export function AttentionList({ overview }) {
   const problems = overview.attention.map((item) => {
-    const { kind, severity, queue, handler, node, schedule, limit } = item;
-    return h("li", { key: JSON.stringify([kind, queue, handler, node, schedule, limit]), class: severity, "data-kind": kind },
+    const { kind, severity, queue, handler, node, schedule, limit, actor } = item;
+    return h("li", { key: JSON.stringify([kind, queue, handler, node, schedule, limit, actor]), class: severity, "data-kind": kind },
       h("b", null, capital(severity)),
       h("p", { class: "error", title: item.message }, item.message),
       since(item.since_ms),

@@ -1,4 +1,4 @@
-// The buttons that change queues, schedules and nodes. Each states the consequence before it acts.
+// The buttons that change queues, schedules, singletons and nodes. Each states the consequence before it acts.
 
 import { call } from "./client.js";
 import { ask } from "./dialog.js";
@@ -11,7 +11,7 @@ import { ChangeButton } from "./session.js";
 /**
  * @param {object} control
  * @param {string} control.verb
- * @param {"queue" | "schedule" | "node"} control.kind
+ * @param {"queue" | "schedule" | "singleton" | "node"} control.kind
  * @param {string} control.name
  * @param {string} control.action The last part of the request's path.
  * @param {string} control.effect
@@ -55,6 +55,12 @@ export function pauseSchedule(name) {
 export function triggerSchedule(name) {
   const effect = "One job is enqueued now, in addition to the regular ticks.";
   return button({ verb: "Trigger", kind: "schedule", name, action: "trigger", effect });
+}
+
+/** @param {string} name */
+export function resumeSingleton(name) {
+  const effect = "Its crashes and failures are forgotten, and a node starts it now. If the cause is not fixed, it may crash nodes again.";
+  return button({ verb: "Resume", kind: "singleton", name, action: "resume", effect });
 }
 
 /**

@@ -1,0 +1,128 @@
+//! Lists, reads, replaces and deletes durable actors.
+
+use meshwork_protocol::durable::roster::limits::MESSAGES_COUNTED_MAX;
+use meshwork_protocol::durable::roster::{
+    ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorVersion, Listing,
+    checked_key, replacement,
+};
+use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::store::roster::{ActorRow, ReadActors};
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
+use serde_json::value::RawValue;
+
+use super::Admin;
+
+fn check_version(state: &State, expected: ActorVersion) -> Result<(), ActorError> {
+    let found = ActorVersion::of(state);
+    if found == expected { Ok(()) } else { Err(ActorError::Conflict { expected, found }) }
+}
+
+impl Admin<'_> {
+    /// Lists one page of the actors that have a state or waiting messages.
+    pub async fn actors(
+        self,
+        query: &ActorQuery,
+        cursor: Option<ActorCursor>,
+        max: usize,
+    ) -> StoreResult<ActorPage> {
+        let mut listing = Listing::new(query, cursor, max);
+        while let Some(request) = listing.next_keys() {
+            listing.listed(self.store.call(request).await?);
+        }
+        while let Some(request) = listing.next_read() {
+            listing.read(&self.store.call(request).await?);
+        }
+        let first_messages = self.messages(listing.first_messages()).await?;
+        Ok(listing.finish(first_messages))
+    }
+
+    /// Reads an actor with its timers and waiting messages. Returns `None` if it has no state.
+    pub async fn actor(self, tenant: &Tenant, address: &str) -> StoreResult<Option<ActorDetails>> {
+        let Ok(key) = checked_key(tenant, address) else { return Ok(None) };
+        let row = self.actor_row(key.clone()).await?;
+        let Some(mut actor) = ActorDetails::of(key, &row)? else { return Ok(None) };
+        actor.summary.first_message = self.messages(Vec::from_iter(row.first)).await?.pop();
+        Ok(Some(actor))
+    }
+
+    /// Reads only the committed record of an actor.
+    pub async fn actor_state(self, tenant: &Tenant, address: &str) -> StoreResult<State> {
+        let Ok(key) = checked_key(tenant, address) else { return Ok(State::default()) };
+        self.state(key).await
+    }
+
+    /// Replaces the state of an actor if it has the `expected` version, and returns the new version.
+    pub async fn replace_actor(
+        self,
+        tenant: &Tenant,
+        address: &str,
+        expected: ActorVersion,
+        format: Option<u32>,
+        state: &RawValue,
+    ) -> Result<ActorVersion, ActorError> {
+        let key = checked_key(tenant, address)?;
+        let old = self.state(key.clone()).await?;
+        check_version(&old, expected)?;
+        let new = replacement(&old, format, state, fastrand::i64(..))?;
+        self.swap_state(key, &old, new)
+            .await?
+            .map_err(|found| ActorError::Conflict { expected, found })
+    }
+
+    /// Deletes the state of an actor if it has the `expected` version, and then the jobs of its timers.
+    ///
+    /// A timer is void as soon as no record names it. So if the second step fails, the jobs send nothing,
+    /// and a node deletes them when they are due.
+    pub async fn delete_actor(
+        self,
+        tenant: &Tenant,
+        address: &str,
+        expected: ActorVersion,
+    ) -> Result<(), ActorError> {
+        let key = checked_key(tenant, address)?;
+        let ActorRow { state: old, timers, .. } = self.actor_row(key.clone()).await?;
+        check_version(&old, expected)?;
+        let swapped = self.swap_state(key, &old, State::default()).await?;
+        swapped.map_err(|found| ActorError::Conflict { expected, found })?;
+        if !timers.is_empty() {
+            let jobs = timers.iter().map(|timer| timer.job).collect();
+            self.apply(BulkAction::Delete, jobs).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn state(self, key: StateKey) -> StoreResult<State> {
+        Ok(self.store.call(ReadTurn::state(key)).await?.0)
+    }
+
+    /// Replaces `old` by `new`. Returns the stored version, as an error if it is that of another write.
+    pub(super) async fn swap_state(
+        self,
+        key: StateKey,
+        old: &State,
+        new: State,
+    ) -> StoreResult<Result<ActorVersion, ActorVersion>> {
+        let version = ActorVersion::of(&new);
+        let commit =
+            CommitTurn { change: Some((key.clone(), old.version, new)), ..CommitTurn::default() };
+        if let Committed::Done { .. } = self.store.call(commit).await? {
+            return Ok(Ok(version));
+        }
+        // A request that the store has repeated after a lost reply conflicts with itself.
+        let found = ActorVersion::of(&self.state(key).await?);
+        Ok(if found == version { Ok(found) } else { Err(found) })
+    }
+
+    async fn actor_row(self, key: StateKey) -> StoreResult<ActorRow> {
+        let read = ReadActors { keys: vec![key], messages_max: MESSAGES_COUNTED_MAX, bytes_max: 0 };
+        Ok(self.store.call(read).await?.pop().unwrap_or_default())
+    }
+
+    async fn messages(self, jobs: Vec<JobId>) -> StoreResult<Vec<FoundJob>> {
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.with_options(self.describe(Describe::Jobs(jobs)).await?).await
+    }
+}

@@ -1,0 +1,40 @@
+//! Lists and resumes singletons.
+
+use meshwork_protocol::durable::Holder;
+use meshwork_protocol::durable::roster::SingletonStatus;
+use meshwork_protocol::durable::roster::limits::RESUME_TRIES_MAX;
+use meshwork_protocol::store::{Leases, StoreError, StoreResult};
+
+use super::Admin;
+use crate::store::census::read_singletons;
+
+impl Admin<'_> {
+    /// Lists the singletons that have started at least once, by name.
+    pub async fn singletons(self) -> StoreResult<Vec<SingletonStatus>> {
+        let holders = read_singletons(self.store).await?.into_iter();
+        let leases = self.store.call(Leases).await?;
+        Ok(holders.map(|(name, holder)| SingletonStatus::of(name, holder, &leases)).collect())
+    }
+
+    /// Forgets the crashes and failures of a singleton. Returns whether it had any, or `None` if it has
+    /// never started.
+    pub async fn resume_singleton(self, name: &str) -> StoreResult<Option<bool>> {
+        if name.contains('\0') {
+            return Ok(None);
+        }
+        for _ in 0..RESUME_TRIES_MAX {
+            let old = self.state(Holder::key(name)).await?;
+            let before = Holder::decode(&old)?;
+            let mut holder = before.clone();
+            holder.resume();
+            if holder == before {
+                return Ok(old.record.map(|_| false));
+            }
+            let new = holder.encode(&old, fastrand::i64(..));
+            if self.swap_state(Holder::key(name), &old, new).await?.is_ok() {
+                return Ok(Some(true));
+            }
+        }
+        Err(StoreError::Failed(format!("the record of singleton {name} keeps changing; try again")))
+    }
+}

@@ -1,0 +1,121 @@
+//! Executes the [operators' reads of actors](meshwork_protocol::store::roster).
+
+use meshwork_protocol::id::{HandlerName, JobId};
+use meshwork_protocol::store::limits::LISTED_TIMERS_MAX;
+use meshwork_protocol::store::roster::{
+    ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow, after,
+};
+use meshwork_protocol::store::turns::StateKey;
+use rusqlite::types::FromSql;
+use rusqlite::{OptionalExtension, Params, Row};
+
+use super::columns::{name, number};
+use super::database::Tx;
+use super::operation::{Operation, Precedence, Reply};
+use super::{states, timers};
+
+pub(super) const STATE_KEYS: &str = "
+    SELECT tenant, key, 1 FROM meshwork_states WHERE (tenant, key) >= (?1, ?2) ORDER BY tenant, key LIMIT ?3";
+/// With `>`, SQLite would step over every job of the previous key.
+pub(super) const SERIAL_KEY: &str = sql!("
+    SELECT tenant, serial_key, is_message FROM job_states INDEXED BY serial_keys
+    WHERE (tenant, serial_key) >= (?1, ?2) AND serial_key IS NOT NULL AND finished_ms IS NULL
+    ORDER BY tenant, serial_key, due_by & " BEHIND ", seq LIMIT 1");
+pub(super) const MESSAGES: &str = sql!("
+    SELECT seq FROM job_states INDEXED BY serial_keys WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL
+    ORDER BY due_by & " BEHIND ", seq LIMIT ?3");
+const JOB: &str = "SELECT id, handler FROM jobs WHERE seq = ?1";
+
+/// Selects those of the first `?2` rows of an index whose error contains `?1`.
+macro_rules! stuck {
+    ($($rows:tt)+) => {
+        sql!("
+            SELECT * FROM (SELECT tenant, serial_key, error FROM job_states INDEXED BY " $($rows)+ " LIMIT ?2)
+            WHERE serial_key IS NOT NULL AND instr(error, ?1)")
+    };
+}
+
+const STUCK_HELD: &str = stuck!("held WHERE state IN (" CLAIMED ", " RUNNING ")");
+const STUCK_QUEUED: &str = stuck!("due WHERE state = " QUEUED " AND handler = ?3");
+const STUCK_LATER: &str = stuck!("later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms <= ?4");
+
+fn keyed<T: FromSql>(row: &Row<'_>) -> rusqlite::Result<(Position, T)> {
+    Ok(((row.get(0)?, row.get(1)?), row.get(2)?))
+}
+
+fn all<T: FromSql>(
+    tx: &Tx<'_>,
+    sql: &str,
+    of: impl Params,
+) -> rusqlite::Result<Vec<(Position, T)>> {
+    tx.connection.prepare_cached(sql)?.query_map(of, keyed)?.collect()
+}
+
+impl Operation for ListKeys {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut keys = all(tx, STATE_KEYS, (&self.from.0, &self.from.1, self.max as i64))?;
+        let (mut next, mut from) = (tx.connection.prepare_cached(SERIAL_KEY)?, self.from.clone());
+        for _ in 0..self.max {
+            let Some(key) = next.query_row(from, keyed::<bool>).optional()? else { break };
+            from = after(&key.0);
+            keys.push(key);
+        }
+        Ok(Ok(self.merge(keys)))
+    }
+}
+
+fn job(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<(JobId, HandlerName)> {
+    let mut read = tx.connection.prepare_cached(JOB)?;
+    read.query_row([seq], |row| {
+        Ok((JobId::from_bytes(row.get(0)?), name(row, 1, HandlerName::new)?))
+    })
+}
+
+fn actor(tx: &Tx<'_>, key: &StateKey, messages_max: usize) -> rusqlite::Result<ActorRow> {
+    let mut read = tx.connection.prepare_cached(MESSAGES)?;
+    let messages =
+        read.query_map((key.tenant.as_str(), &key.key, messages_max as i64), |row| row.get(0))?;
+    let messages = messages.collect::<rusqlite::Result<Vec<i64>>>()?;
+    let timers = timers::timers_of(tx, key)?.into_iter().take(LISTED_TIMERS_MAX).map(|timer| {
+        let (job, handler) = job(tx, number(timer.seq))?;
+        Ok(TimerRow { job, handler, due_ms: tx.now.wall_ms(timer.due) })
+    });
+    Ok(ActorRow {
+        state: states::read(tx, key, 0)?,
+        timers: timers.collect::<rusqlite::Result<_>>()?,
+        messages: messages.len(),
+        first: messages.first().map(|seq| job(tx, *seq)).transpose()?.map(|(id, _)| id),
+    })
+}
+
+impl Operation for ReadActors {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        self.respond(|key| actor(tx, key, self.messages_max)).map(Ok)
+    }
+}
+
+impl Operation for FindStuck {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (depth, until) = (self.depth as i64, tx.now.after(self.backoff.as_millis() as u64));
+        let mut stuck = all(tx, STUCK_HELD, (self.text, self.held_max as i64))?;
+        for lane in &self.lanes {
+            stuck.append(&mut all(tx, STUCK_QUEUED, (self.text, depth, lane.id))?);
+            stuck.append(&mut all(tx, STUCK_LATER, (self.text, depth, lane.id, number(until.ms)))?);
+        }
+        Ok(Ok(stuck))
+    }
+}

@@ -1,0 +1,88 @@
+//! Checks an operator's change to an actor's state.
+
+use serde_json::value::RawValue;
+
+use super::query::split;
+use super::version::ActorVersion;
+use crate::durable::record::Record;
+use crate::id::Tenant;
+use crate::limits::KEY_BYTES_MAX;
+use crate::store::StoreError;
+use crate::store::limits::STATE_BYTES_MAX;
+use crate::store::mesh_limits::excerpt;
+use crate::store::turns::{State, StateKey};
+
+/// The reason why an actor's state was not replaced or deleted. Nothing has changed, unless the store failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ActorError {
+    /// No actor can have this address.
+    #[error("{:?} is not the address of an actor; write NAME/KEY, in at most {KEY_BYTES_MAX} bytes", excerpt(.0))]
+    BadAddress(String),
+    /// The state has changed since it was read.
+    #[error(
+        "the actor's state has version {found}, not {expected}; read it again and repeat the change"
+    )]
+    Conflict {
+        /// The version that was given.
+        expected: ActorVersion,
+        /// The stored version.
+        found: ActorVersion,
+    },
+    /// The new state has this many bytes as JSON, which is more than 1 MiB.
+    #[error(
+        "the state has {0} bytes as JSON, at most {STATE_BYTES_MAX} are allowed; split the actor"
+    )]
+    TooLarge(usize),
+    /// The new state does not survive being stored as JSON. The value is the reason.
+    #[error("the state cannot be written as JSON and read back: {0}")]
+    NotJson(String),
+    /// No format number was given, and there is no stored one to keep.
+    #[error(
+        "the actor has no state whose format could be kept; give the FORMAT of its type, which is 0 by default"
+    )]
+    NoFormat,
+    /// The caller is a durable actor, whose effects have to commit with its own state.
+    #[error(
+        "an actor cannot replace or delete a state directly; send a message with DurableContext::send"
+    )]
+    InActor,
+    /// The store failed, and may have made the change. Read the actor to find out.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Returns the key of an actor's state. The records of singletons and of the history have no such key.
+///
+/// # Errors
+/// Returns [`ActorError::BadAddress`] if no actor can have this address.
+pub fn checked_key(tenant: &Tenant, address: &str) -> Result<StateKey, ActorError> {
+    split(address).ok_or_else(|| ActorError::BadAddress(address.into()))?;
+    Ok(StateKey { tenant: tenant.clone(), key: address.into() })
+}
+
+/// Returns what replaces `old`. It keeps the timers and by default the format, and drops the shelf.
+///
+/// The version is new even if the state is not, so that it confirms no guess of a redacted value.
+///
+/// # Errors
+/// Returns an [`ActorError`] if the state is too large or has no format.
+pub fn replacement(
+    old: &State,
+    format: Option<u32>,
+    state: &RawValue,
+    random: i64,
+) -> Result<State, ActorError> {
+    // JSON has line breaks only between its values, and the command line prints one actor per line.
+    let state: String = state.get().split(['\n', '\r']).map(str::trim_ascii).collect();
+    if state.len() > STATE_BYTES_MAX {
+        return Err(ActorError::TooLarge(state.len()));
+    }
+    let state =
+        RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
+    let old = old.record.as_deref().and_then(|it| serde_json::from_str::<Record>(it).ok());
+    let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
+    let record =
+        Record { format, state, timers: old.map(|it| it.timers).unwrap_or_default(), shelf: None };
+    Ok(State::default().with(Some(record.to_json()), random))
+}

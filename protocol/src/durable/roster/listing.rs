@@ -1,0 +1,89 @@
+//! Plans the requests for one page of actors.
+//!
+//! Keys are ordered by tenant, type and key. Between two requests, the listing jumps over the ranges that
+//! cannot match, so their size does not matter.
+
+use std::collections::{HashMap, VecDeque};
+
+use super::limits::{
+    ACTORS_STEP, BYTES_STEP, KEYS_STEP, MESSAGES_COUNTED_MAX, PAGE_MAX, PAGE_UNITS_MAX,
+};
+use super::query::{ActorCursor, ActorQuery};
+use super::views::{ActorPage, ActorSummary, summarize};
+use crate::id::{JobId, Tenant};
+use crate::store::FoundJob;
+use crate::store::roster::{ActorRow, ListKeys, Position, ReadActors, after};
+use crate::store::turns::StateKey;
+
+/// A page in the making. It first finds keys, then reads their actors, and then their first messages.
+#[derive(Debug)]
+pub struct Listing<'a> {
+    query: &'a ActorQuery,
+    max: usize,
+    /// Where the search for keys continues, unless it has ended.
+    from: Option<Position>,
+    unread: VecDeque<StateKey>,
+    actors: Vec<(ActorSummary, Option<JobId>)>,
+    units: usize,
+}
+
+impl<'a> Listing<'a> {
+    /// Begins a page of up to `max` actors.
+    pub fn new(query: &'a ActorQuery, cursor: Option<ActorCursor>, max: usize) -> Self {
+        let from = query.seek(cursor.map(|it| it.0).unwrap_or_default());
+        let (unread, actors) = Default::default();
+        Self { query, max: max.clamp(1, PAGE_MAX), from, unread, actors, units: 0 }
+    }
+
+    /// Returns the next request for keys. One key beyond the page shows that another page follows.
+    pub fn next_keys(&self) -> Option<ListKeys> {
+        let needs_more = self.unread.len() <= self.max && self.units < PAGE_UNITS_MAX / 2;
+        Some(ListKeys { from: self.from.clone().filter(|_| needs_more)?, max: KEYS_STEP })
+    }
+
+    /// Records the response to [`next_keys`](Self::next_keys).
+    pub fn listed(&mut self, keys: Vec<(Position, bool)>) {
+        self.units += keys.len();
+        self.from = keys.get(KEYS_STEP - 1).and_then(|(last, _)| self.query.seek(after(last)));
+        let found =
+            keys.into_iter().filter(|(key, may_be_actor)| *may_be_actor && self.query.matches(key));
+        self.unread.extend(found.filter_map(|((tenant, key), _)| {
+            Some(StateKey { tenant: Tenant::new(tenant).ok()?, key: key.into() })
+        }));
+    }
+
+    /// Returns the next request for actors, once the keys are found.
+    pub fn next_read(&self) -> Option<ReadActors> {
+        let room = (self.max - self.actors.len()).min(ACTORS_STEP);
+        let keys: Vec<_> = self.unread.iter().take(room).cloned().collect();
+        let read = ReadActors { keys, messages_max: MESSAGES_COUNTED_MAX, bytes_max: BYTES_STEP };
+        (!read.keys.is_empty() && self.units < PAGE_UNITS_MAX).then_some(read)
+    }
+
+    /// Records the response to [`next_read`](Self::next_read).
+    pub fn read(&mut self, rows: &[ActorRow]) {
+        for (key, row) in self.unread.drain(..rows.len()).zip(rows) {
+            self.units += row.timers.len() + row.bytes() / 1_024 + row.messages / 8;
+            // The actor may have gone since its key was found.
+            if row.state.record.is_some() || row.first.is_some() {
+                self.actors.push((summarize(key, row).0, row.first));
+            }
+        }
+    }
+
+    /// Returns the jobs that [`finish`](Self::finish) needs.
+    pub fn first_messages(&self) -> Vec<JobId> {
+        self.actors.iter().filter_map(|(_, first)| *first).collect()
+    }
+
+    /// Returns the page.
+    pub fn finish(self, first_messages: Vec<FoundJob>) -> ActorPage {
+        let mut jobs: HashMap<_, _> = first_messages.into_iter().map(|job| (job.id, job)).collect();
+        let actors = self.actors.into_iter().map(|(actor, first)| ActorSummary {
+            first_message: first.and_then(|id| jobs.remove(&id)),
+            ..actor
+        });
+        let unread = self.unread.front().map(|it| (it.tenant.to_string(), String::from(&*it.key)));
+        ActorPage { actors: actors.collect(), next: unread.or(self.from).map(ActorCursor) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Which actors to list, and where a list continues.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Serialize, Serializer};
+
+use crate::id::{HandlerName, Tenant};
+use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX};
+use crate::store::roster::Position;
+
+/// Returns the name and the key in an address, or `None` if no actor can have that address.
+pub(super) fn split(address: &str) -> Option<(&str, &str)> {
+    let is_key = address.len() <= KEY_BYTES_MAX && !address.contains('\0');
+    address.split_once('/').filter(|(name, _)| is_key && HandlerName::new(name).is_ok())
+}
+
+/// Selects durable actors. The default selects those of all types and tenants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ActorQuery {
+    /// The name of the actors' type.
+    pub name: Option<String>,
+    /// The actors' tenant.
+    pub tenant: Option<Tenant>,
+    /// The start of the actors' keys.
+    pub key_prefix: String,
+}
+
+impl ActorQuery {
+    /// Selects all actors.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Selects only the actors of the type with this name.
+    #[must_use]
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// Selects only the actors of this tenant.
+    #[must_use]
+    pub fn tenant(self, tenant: Tenant) -> Self {
+        Self { tenant: Some(tenant), ..self }
+    }
+
+    /// Selects only the actors whose key starts with `prefix`.
+    #[must_use]
+    pub fn key_prefix(self, prefix: impl Into<String>) -> Self {
+        Self { key_prefix: prefix.into(), ..self }
+    }
+
+    pub(super) fn matches(&self, (tenant, address): &Position) -> bool {
+        let Some((name, key)) = split(address) else { return false };
+        self.tenant.as_ref().is_none_or(|it| it.as_str() == tenant)
+            && self.name.as_ref().is_none_or(|it| it == name)
+            && key.starts_with(&self.key_prefix)
+    }
+
+    /// Skips the positions from this one on that cannot match. Returns `None` if that is all of them.
+    pub(super) fn seek(&self, (tenant, address): Position) -> Option<Position> {
+        let (tenant, address) = match self.tenant.as_ref().map(Tenant::as_str) {
+            Some(own) if own < tenant.as_str() => return None,
+            Some(own) if own > tenant.as_str() => (own.into(), String::new()),
+            _ => (tenant, address),
+        };
+        let Some(name) = self.name.as_deref().or_else(|| Some(address.split_once('/')?.0)) else {
+            return Some((tenant, address));
+        };
+        let start = format!("{name}/{}", self.key_prefix);
+        let next = match (&self.name, &self.tenant) {
+            _ if start.contains('\0') => return None,
+            _ if address < start => start,
+            _ if address.starts_with(&start) => address,
+            // The character `0` follows `/`.
+            (None, _) => format!("{name}0"),
+            // This text is longer than any name, and so follows all addresses of the tenant.
+            (Some(_), None) => address.max(char::MAX.to_string().repeat(NAME_BYTES_MAX / 4 + 1)),
+            (Some(_), Some(_)) => return None,
+        };
+        Some((tenant, next))
+    }
+}
+
+/// The place where a list of actors continues. Its text is safe in URLs, and valid on every node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActorCursor(pub(super) Position);
+
+/// The error for a text that is not an [`ActorCursor`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a cursor of actors; pass the `next` of the previous page unchanged")]
+#[non_exhaustive]
+pub struct BadActorCursor;
+
+impl fmt::Display for ActorCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (tenant, key) = &self.0;
+        tenant.bytes().chain([0]).chain(key.bytes()).try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl FromStr for ActorCursor {
+    type Err = BadActorCursor;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(BadActorCursor)?;
+        let parts = text.split_once('\0').filter(|(_, key)| !key.contains('\0'));
+        parts.map(|(tenant, key)| Self((tenant.into(), key.into()))).ok_or(BadActorCursor)
+    }
+}
+
+impl Serialize for ActorCursor {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

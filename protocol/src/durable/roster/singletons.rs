@@ -1,0 +1,40 @@
+//! What operators see of a singleton.
+
+use serde::Serialize;
+
+use crate::durable::singleton::Holder;
+use crate::id::NodeId;
+use crate::store::LeaseRow;
+
+/// A singleton that has started at least once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SingletonStatus {
+    /// The name of the singleton.
+    pub name: String,
+    /// The node that runs it. A node that has crashed is shown until its lease has expired.
+    pub node: Option<NodeId>,
+    /// The revision of the code of its latest start.
+    pub revision: u32,
+    /// How many nodes in a row have crashed while they ran it.
+    pub crashes: usize,
+    /// If those crashes have halted it, the time of its next start, in milliseconds since the Unix epoch.
+    pub halted_until_ms: Option<u64>,
+    /// How many times in a row it has panicked or stopped by itself.
+    pub failures: u32,
+    /// The reason for the latest of those failures.
+    pub error: Option<String>,
+}
+
+impl SingletonStatus {
+    /// Describes a record, given the leases of the mesh.
+    #[doc(hidden)]
+    pub fn of(name: String, holder: Holder, leases: &[LeaseRow]) -> Self {
+        let Holder { lease, revision, crashes, halted_until_ms, failures, error, .. } = holder;
+        let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
+        let lease =
+            lease.filter(|(node, of)| live.any(|it| it.node == *node && it.generation == *of));
+        let (node, crashes) = (lease.map(|(node, _)| node), crashes.len());
+        Self { name, node, revision, crashes, halted_until_ms, failures, error }
+    }
+}

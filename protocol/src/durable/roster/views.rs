@@ -1,0 +1,151 @@
+//! What operators see of an actor.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::query::{ActorCursor, split};
+use super::version::ActorVersion;
+use crate::durable::record::{Record, Timer, address, message_of_timer};
+use crate::id::{HandlerName, JobId, Tenant};
+use crate::store::roster::{ActorRow, TimerRow};
+use crate::store::turns::StateKey;
+use crate::store::{FoundJob, StoreError, StoreResult};
+
+/// One page of a list of durable actors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ActorPage {
+    /// The actors, ordered by tenant and address.
+    pub actors: Vec<ActorSummary>,
+    /// The cursor for the next page, or `None` at the end. The work for one page is bounded, so even a
+    /// short or empty page can have a next one.
+    pub next: Option<ActorCursor>,
+}
+
+/// A durable actor that has a state or waiting messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ActorSummary {
+    /// The tenant that the actor belongs to.
+    pub tenant: Tenant,
+    /// The name of the actor's type.
+    pub name: String,
+    /// The actor's key.
+    pub key: String,
+    /// The version of the state, or [`ActorVersion::NONE`] if there is no state.
+    pub version: ActorVersion,
+    /// The format number of the state, or `None` if there is no state or its record is damaged.
+    pub format: Option<u32>,
+    /// The size of the stored record, which holds the state, the timers' names and the shelved fields.
+    pub bytes: usize,
+    /// The names of the fields that the last writer did not know, and has kept for a release that does.
+    pub shelved_fields: Vec<String>,
+    /// The timers that have yet to fire, the earliest first.
+    pub live_timers: Vec<ActorTimer>,
+    /// The number of stored messages that have not finished. The count stops at 1,000.
+    pub messages: usize,
+    /// The first of those messages. The others wait for it.
+    pub first_message: Option<FoundJob>,
+}
+
+impl ActorSummary {
+    /// Returns the actor's address, `NAME/KEY`, which is also the routing key of its messages.
+    pub fn address(&self) -> String {
+        address(&self.name, &self.key)
+    }
+}
+
+/// A timer of a durable actor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ActorTimer {
+    /// The name that the actor gave the timer.
+    pub name: String,
+    /// The timer's job. Cancelling it removes the timer, and running it now fires the timer.
+    pub job: JobId,
+    /// The handler of the timer's message.
+    pub handler: HandlerName,
+    /// When the timer is due, in milliseconds since the Unix epoch.
+    pub due_ms: u64,
+    /// The period, if the timer repeats.
+    pub every_ms: Option<u64>,
+}
+
+/// A durable actor with its state.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ActorDetails {
+    /// The actor's version, timers and waiting messages.
+    #[serde(flatten)]
+    pub summary: ActorSummary,
+    /// The committed state as JSON, without the shelved fields.
+    pub state: Box<RawValue>,
+    /// The id of the message that each live timer will send, by the timer's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub timers: BTreeMap<String, JobId>,
+}
+
+impl ActorDetails {
+    /// Describes an actor without its first message. Returns `None` if it has no state.
+    #[doc(hidden)]
+    pub fn of(key: StateKey, row: &ActorRow) -> StoreResult<Option<Self>> {
+        let (summary, record) = summarize(key, row);
+        let Some(Record { state, timers, .. }) = record else {
+            let (address, version) = (summary.address(), summary.version);
+            let damaged = format!(
+                "the record of {address:?} cannot be read; replace or delete its version {version}"
+            );
+            return row
+                .state
+                .record
+                .as_ref()
+                .map_or(Ok(None), |_| Err(StoreError::Unusable(damaged)));
+        };
+        let live =
+            summary.live_timers.iter().map(|it| (it.name.clone(), timers.0[&it.name].message()));
+        Ok(Some(Self { timers: live.collect(), summary, state }))
+    }
+}
+
+/// Returns an actor without its first message, and its record if that can be parsed.
+pub(super) fn summarize(
+    StateKey { tenant, key }: StateKey,
+    row: &ActorRow,
+) -> (ActorSummary, Option<Record>) {
+    let record = row.state.record.as_deref().and_then(|it| serde_json::from_str::<Record>(it).ok());
+    let shelved = record.iter().filter_map(|it| it.shelf.as_ref()).flat_map(|shelf| &shelf.fields);
+    let shelved: BTreeSet<_> = shelved.map(|field| field.name.clone()).collect();
+    let (name, key) = split(&key).unwrap_or_default();
+    let summary = ActorSummary {
+        tenant,
+        name: name.into(),
+        key: key.into(),
+        version: ActorVersion::of(&row.state),
+        format: record.as_ref().map(|it| it.format),
+        bytes: row.bytes(),
+        shelved_fields: shelved.into_iter().collect(),
+        live_timers: record.as_ref().map_or_else(Vec::new, |it| live_timers(it, &row.timers)),
+        messages: row.messages,
+        first_message: None,
+    };
+    (summary, record)
+}
+
+/// A timer is live if the record names it and its job is unfinished.
+fn live_timers(record: &Record, jobs: &[TimerRow]) -> Vec<ActorTimer> {
+    let jobs: HashMap<_, _> =
+        jobs.iter().flat_map(|it| [(it.job, it), (message_of_timer(it.job), it)]).collect();
+    let live = record.timers.0.iter().filter_map(|(name, timer)| {
+        let TimerRow { job, handler, due_ms } = TimerRow::clone(jobs.get(&timer.message())?);
+        let every_ms = match timer {
+            Timer::Once(_) => None,
+            Timer::Repeating { every_ms, .. } => Some(*every_ms),
+        };
+        Some(ActorTimer { name: name.clone(), job, handler, due_ms, every_ms })
+    });
+    let mut live: Vec<_> = live.collect();
+    live.sort_by_key(|timer| timer.due_ms);
+    live
+}

@@ -1,0 +1,132 @@
+//! The requests with which operators find and inspect [actors](super::actors). They only read, and each
+//! touches a bounded number of rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::census::Lane;
+use super::requests::Request;
+use super::turns::{State, StateKey};
+use crate::id::{HandlerName, JobId};
+
+/// A tenant and a key, in the order of their bytes. Neither has to exist or be valid.
+pub type Position = (String, String);
+
+/// Returns the first position after `position`. No key contains a null character.
+pub fn after((tenant, key): &Position) -> Position {
+    (tenant.clone(), format!("{key}\u{1}"))
+}
+
+/// Lists the keys that have a state or are the serial key of an unfinished job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListKeys {
+    /// The lowest position to list.
+    pub from: Position,
+    /// The number of keys. A shorter response is the end of the list.
+    pub max: usize,
+}
+
+impl Request for ListKeys {
+    /// The keys in order, each with whether it has a state or its first job is a message.
+    type Response = Vec<(Position, bool)>;
+}
+
+impl ListKeys {
+    /// Builds the response from the first `max` keys with a state and the first `max` serial keys.
+    pub fn merge(&self, keys: impl IntoIterator<Item = (Position, bool)>) -> Vec<(Position, bool)> {
+        let mut merged = BTreeMap::<_, bool>::new();
+        for (key, may_be_actor) in keys {
+            *merged.entry(key).or_default() |= may_be_actor;
+        }
+        merged.into_iter().take(self.max).collect()
+    }
+}
+
+/// Reads the states, timers and stored messages of actors from one snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadActors {
+    /// The actors.
+    pub keys: Vec<StateKey>,
+    /// The most messages to count for each actor, at least 1.
+    pub messages_max: usize,
+    /// The response ends with the first actor whose record takes the total above this size.
+    pub bytes_max: usize,
+}
+
+impl Request for ReadActors {
+    /// One row for each of the first keys, in order.
+    type Response = Vec<ActorRow>;
+}
+
+impl ReadActors {
+    /// Builds the response in a store that reads one actor at a time.
+    ///
+    /// # Errors
+    /// Returns the first error of `read`.
+    pub fn respond<E>(
+        &self,
+        mut read: impl FnMut(&StateKey) -> Result<ActorRow, E>,
+    ) -> Result<Vec<ActorRow>, E> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while let Some(key) = self.keys.get(rows.len()).filter(|_| bytes <= self.bytes_max) {
+            let row = read(key)?;
+            bytes += row.bytes();
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+}
+
+/// What a store has for one actor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ActorRow {
+    /// The committed state.
+    pub state: State,
+    /// The same timers as [`Opened::timers`](super::actors::Opened::timers).
+    pub timers: Vec<TimerRow>,
+    /// The number of unfinished jobs of the key.
+    pub messages: usize,
+    /// The first of those jobs.
+    pub first: Option<JobId>,
+}
+
+impl ActorRow {
+    /// Returns the size of the record.
+    pub fn bytes(&self) -> usize {
+        self.state.record.as_deref().map_or(0, str::len)
+    }
+}
+
+/// The unfinished job of a timer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TimerRow {
+    /// The job's id.
+    pub job: JobId,
+    /// The job's handler.
+    pub handler: HandlerName,
+    /// The timer's [due time](super::hosting::Timer::due), converted to the wall clock.
+    pub due_ms: u64,
+}
+
+/// Finds the jobs with a serial key that keep being retried with a certain error.
+///
+/// Such a job is in a short backoff, queued or claimed. All three are read from one snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FindStuck {
+    /// A part of the error.
+    pub text: &'static str,
+    /// The longest backoff.
+    pub backoff: Duration,
+    /// The lanes whose waiting jobs are read.
+    pub lanes: Vec<Lane>,
+    /// The most queued jobs to read in each lane, and the most that are due within `backoff`.
+    pub depth: usize,
+    /// The most claimed and running jobs to read, whatever their lane.
+    pub held_max: usize,
+}
+
+impl Request for FindStuck {
+    /// The tenant, serial key and error of each job, in no particular order.
+    type Response = Vec<(Position, Arc<str>)>;
+}

@@ -1,0 +1,173 @@
+//! The methods of [`Mesh`] that list and repair durable actors and singletons.
+
+use meshwork_protocol::durable::address;
+use meshwork_protocol::durable::roster::{
+    ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorVersion, SingletonStatus,
+};
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::store::StoreError;
+use serde::Serialize;
+
+use crate::durable::actor::DurableActor;
+use crate::durable::calls::{StateError, encode, may_edit, to_json, versioned_state};
+use crate::node::handle::mesh::Mesh;
+
+impl Mesh {
+    /// Lists one page of the durable actors that have a state or waiting messages.
+    ///
+    /// A page has up to `max` actors, which is kept between 1 and 500. It ends early after a bounded amount
+    /// of work, so continue until [`ActorPage::next`] is `None`. An actor that exists throughout is listed
+    /// exactly once.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if a store request fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn run(mesh: meshwork::Mesh) -> Result<(), meshwork::StoreError> {
+    /// let (query, mut cursor) = (meshwork::ActorQuery::new().name("account"), None);
+    /// loop {
+    ///     let page = mesh.actors(&query, cursor, 100).await?;
+    ///     for actor in page.actors {
+    ///         println!("{} has {} waiting messages", actor.key, actor.messages);
+    ///     }
+    ///     let Some(next) = page.next else { return Ok(()) };
+    ///     cursor = Some(next);
+    /// }
+    /// # }
+    /// ```
+    pub async fn actors(
+        &self,
+        query: &ActorQuery,
+        cursor: Option<ActorCursor>,
+        max: usize,
+    ) -> Result<ActorPage, StoreError> {
+        self.admin().actors(query, cursor, max).await
+    }
+
+    /// Reads the actor with the address `NAME/KEY`, or `None` if it has no state.
+    ///
+    /// The state is returned as JSON, so this also works if no type can read it.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if a store request fails or the actor's record is damaged.
+    pub async fn actor_details(
+        &self,
+        tenant: &Tenant,
+        address: &str,
+    ) -> Result<Option<ActorDetails>, StoreError> {
+        self.admin().actor(tenant, address).await
+    }
+
+    /// Like [`actor_state`](Self::actor_state), but also returns the version, which a change requires.
+    ///
+    /// # Errors
+    /// Returns a [`StateError`] if the store fails or the state cannot be decoded.
+    pub async fn actor_state_versioned<A: DurableActor>(
+        &self,
+        tenant: &Tenant,
+        key: &str,
+    ) -> Result<Option<(A, ActorVersion)>, StateError> {
+        versioned_state(self.admin(), tenant, key).await
+    }
+
+    /// Replaces the state of an actor if it still has the `expected` version, and returns the new version.
+    ///
+    /// [`ActorVersion::NONE`] creates a state. The actor keeps its timers and waiting messages, and loses
+    /// any stored fields that `A` does not know. A message that is being handled runs again on the new state.
+    ///
+    /// # Errors
+    /// Returns [`ActorError::Conflict`] if the state has another version, and another [`ActorError`] if the
+    /// key or state is invalid, the caller is a durable actor, or the store fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::{DurableActor, Mesh, Tenant};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Account { is_frozen: bool }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # async fn run(mesh: Mesh, tenant: Tenant) -> Result<(), Box<dyn std::error::Error>> {
+    /// if let Some((mut account, version)) = mesh.actor_state_versioned::<Account>(&tenant, "ada").await? {
+    ///     account.is_frozen = false;
+    ///     mesh.replace_actor(&tenant, "ada", version, &account).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn replace_actor<A: DurableActor>(
+        &self,
+        tenant: &Tenant,
+        key: &str,
+        expected: ActorVersion,
+        state: &A,
+    ) -> Result<ActorVersion, ActorError> {
+        let (address, state) = (address(A::NAME, key), encode(state)?);
+        self.replace_actor_untyped(tenant, &address, expected, Some(A::FORMAT), &state).await
+    }
+
+    /// Like [`replace_actor`](Self::replace_actor), for the address `NAME/KEY` and any JSON value.
+    ///
+    /// Without a `format`, the stored format number stays. Nothing checks that the actor's type can read
+    /// the state.
+    ///
+    /// # Errors
+    /// Returns an [`ActorError`] as `replace_actor` does, or if a new actor is given no format.
+    pub async fn replace_actor_untyped(
+        &self,
+        tenant: &Tenant,
+        address: &str,
+        expected: ActorVersion,
+        format: Option<u32>,
+        state: &(impl Serialize + ?Sized),
+    ) -> Result<ActorVersion, ActorError> {
+        may_edit()?;
+        self.admin().replace_actor(tenant, address, expected, format, &to_json(state)?).await
+    }
+
+    /// Deletes the state and the timers of an actor, if the state still has the `expected` version.
+    ///
+    /// Waiting messages stay. They find a new actor, as does a message that is being handled, which runs again.
+    ///
+    /// # Errors
+    /// Returns an [`ActorError`] as [`replace_actor`](Self::replace_actor) does.
+    pub async fn delete_actor<A: DurableActor>(
+        &self,
+        tenant: &Tenant,
+        key: &str,
+        expected: ActorVersion,
+    ) -> Result<(), ActorError> {
+        self.delete_actor_untyped(tenant, &address(A::NAME, key), expected).await
+    }
+
+    /// Like [`delete_actor`](Self::delete_actor), for the address `NAME/KEY`.
+    ///
+    /// # Errors
+    /// Returns an [`ActorError`] as [`replace_actor`](Self::replace_actor) does.
+    pub async fn delete_actor_untyped(
+        &self,
+        tenant: &Tenant,
+        address: &str,
+        expected: ActorVersion,
+    ) -> Result<(), ActorError> {
+        may_edit()?;
+        self.admin().delete_actor(tenant, address, expected).await
+    }
+
+    /// Lists the singletons of the whole mesh that have started at least once, by name.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if a store request fails.
+    pub async fn singletons(&self) -> Result<Vec<SingletonStatus>, StoreError> {
+        self.admin().singletons().await
+    }
+
+    /// Forgets the crashes and failures of a singleton, which ends its halt or backoff. Returns `false` if it
+    /// had none or is unknown. A singleton that is running is not interrupted.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if a store request fails. It is safe to call again.
+    pub async fn resume_singleton(&self, name: &str) -> Result<bool, StoreError> {
+        Ok(self.shown(self.admin().resume_singleton(name).await? == Some(true)))
+    }
+}

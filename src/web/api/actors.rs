@@ -1,0 +1,140 @@
+//! The routes of durable actors and singletons.
+
+use actix_web::http::StatusCode;
+use meshwork_protocol::durable::address;
+use meshwork_protocol::durable::roster::limits::PAGE_MAX;
+use meshwork_protocol::durable::roster::{ActorDetails, ActorError, ActorQuery, ActorVersion};
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::store::mesh_limits::excerpt;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::call::{Call, Reply, ok};
+use super::fields::Fields;
+use super::search::{LISTED_DEFAULT, redact};
+use crate::web::audit;
+use crate::web::redaction::{JobPart, REDACTED};
+use crate::web::refusal::Refusal;
+
+pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
+    let mut filter =
+        ActorQuery::new().key_prefix(query.text::<String>("prefix")?.unwrap_or_default());
+    (filter.name, filter.tenant) = (query.text("name")?, query.text("tenant")?);
+    let max = query.number("limit", 1..=PAGE_MAX)?.unwrap_or(LISTED_DEFAULT);
+    let cursor = query.text("cursor")?;
+    let _admitted = page.admit_searcher()?;
+    let mut found = page.scan(async move |admin| admin.actors(&filter, cursor, max).await).await?;
+    for message in found.actors.iter_mut().filter_map(|it| it.first_message.as_mut()) {
+        redact(message, page.access.redaction());
+    }
+    ok(found)
+}
+
+/// Returns the tenant and the address of the actor that a request names.
+fn target(call: &Call) -> Result<(Tenant, String), Refusal> {
+    #[derive(Deserialize)]
+    struct Path {
+        name: String,
+        key: String,
+    }
+
+    let Path { name, key } =
+        call.request.match_info().load().map_err(|e| Refusal::bad("key", e))?;
+    if name.contains('/') {
+        return Err(Refusal::bad("name", "the name of an actor has no `/`"));
+    }
+    Ok((call.query.text("tenant")?.unwrap_or_else(Tenant::default_tenant), address(&name, &key)))
+}
+
+pub(super) async fn read(call: Call) -> Reply {
+    #[derive(Serialize)]
+    struct Body {
+        actor: Option<ActorDetails>,
+    }
+
+    let ((tenant, address), redaction) = (target(&call)?, call.page.access.redaction());
+    let mut actor =
+        call.page.look_up(async move |admin| Ok(admin.actor(&tenant, &address).await?)).await?;
+    if let Some(ActorDetails { summary, state, .. }) = &mut actor {
+        let mut json = state.get().into();
+        redaction.apply(&summary.name, JobPart::ActorState, &mut json);
+        *state = RawValue::from_string((*json).into()).unwrap_or_default();
+        if let Some(message) = &mut summary.first_message {
+            redact(message, redaction);
+        }
+    }
+    ok(Body { actor })
+}
+
+fn version(fields: &Fields) -> Result<ActorVersion, Refusal> {
+    let missing =
+        || fields.bad("version", "missing; give the version that was read with the actor");
+    fields.text("version")?.ok_or_else(missing)
+}
+
+fn refusal(error: ActorError) -> Refusal {
+    match error {
+        ActorError::Store(error) => error.into(),
+        ActorError::Conflict { .. } => Refusal::conflict(error.to_string()).of_field("version"),
+        ActorError::TooLarge(_) => {
+            Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()).of_field("state")
+        }
+        ActorError::BadAddress(_) => Refusal::bad("key", error),
+        ActorError::NoFormat => Refusal::bad("format", error),
+        _ => Refusal::bad("state", error),
+    }
+}
+
+pub(super) async fn replace(call: Call) -> Reply {
+    /// `Fields` takes a `null` for absent, but it is a valid state.
+    #[derive(Deserialize)]
+    struct Body {
+        state: Box<RawValue>,
+    }
+
+    let (tenant, address) = target(&call)?;
+    // The parser's error would quote a body that was encoded twice, and the audit log would keep it.
+    if !call.body.trim_ascii_start().starts_with(b"{") {
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "the body must be a JSON object"));
+    }
+    let body = Fields::of_body(&call.body, &["version", "format", "state"])?;
+    let (expected, format) = (version(&body)?, body.number("format", 0..=u32::MAX)?);
+    audit::describe(&call.request, format!("version: {expected}, format: {}", json!(format)));
+    let Body { state } = serde_json::from_slice(&call.body)
+        .map_err(|_| body.bad("state", "missing; expected any JSON value"))?;
+    if call.page.access.redaction().is_active() && state.get().contains(&format!("{REDACTED:?}")) {
+        let reason = format!(
+            "contains {REDACTED:?}, which would overwrite a hidden value; give that value, or use `meshwork actor`"
+        );
+        return Err(body.bad("state", reason));
+    }
+    let replaced =
+        call.page.admin().replace_actor(&tenant, &address, expected, format, &state).await;
+    let version = replaced.map_err(refusal)?;
+    let done = format!("the state of actor {address:?} was replaced");
+    call.page.mark(done.clone());
+    ok(json!({ "done": done, "version": version }))
+}
+
+pub(super) async fn delete(call: Call) -> Reply {
+    let ((tenant, address), expected) = (target(&call)?, version(&call.query)?);
+    call.page.admin().delete_actor(&tenant, &address, expected).await.map_err(refusal)?;
+    call.changed(expected != ActorVersion::NONE, format!("actor {address:?} was deleted"))
+}
+
+pub(super) async fn singletons(Call { page, .. }: Call) -> Reply {
+    let mut singletons = page.look_up(async |admin| Ok(admin.singletons().await?)).await?;
+    page.access
+        .redaction()
+        .apply_to_errors(singletons.iter_mut().filter_map(|it| it.error.as_mut()));
+    ok(json!({ "singletons": singletons }))
+}
+
+pub(super) async fn resume_singleton(call: Call) -> Reply {
+    let name: String = call.name()?;
+    let unknown =
+        || Refusal::not_found(format!("no singleton called {:?} has started", excerpt(&name)));
+    let has_changed = call.page.admin().resume_singleton(&name).await?.ok_or_else(unknown)?;
+    call.changed(has_changed, format!("singleton {name} is resumed"))
+}
