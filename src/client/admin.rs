@@ -25,6 +25,7 @@ impl Client {
     /// # Errors
     /// Returns a [`SignalError`] if the signal is refused or the store fails.
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
+        crate::handler::effects::may_send()?;
         self.admin()?.signal(signal).await
     }
 
@@ -35,6 +36,7 @@ impl Client {
         signal: SendSignal,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, SignalError> {
+        crate::handler::effects::may_send()?;
         let job = self.placer().await?.place(job.into_untyped()?)?;
         Ok(Ticket::of_request(job.spec.id, self.admin()?.signal_or_start(signal, job).await?))
     }
@@ -48,7 +50,7 @@ impl Client {
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
         let ticket = self.enqueue(job).await?;
-        Ok(self.outcome(&ticket).await?.into_result()?)
+        Ok(self.await_job(ticket.id(), Some(J::NAME)).await?.into_result()?)
     }
 
     /// Reads the state of a durable actor, like [`Mesh::actor_state`](crate::Mesh::actor_state).
@@ -180,7 +182,7 @@ impl Client {
         self.admin()?.limits(None).await
     }
 
-    fn admin(&self) -> Result<Admin<'_>, StoreError> {
+    pub(super) fn admin(&self) -> Result<Admin<'_>, StoreError> {
         Ok(Admin::new(self.open_store()?, None))
     }
 }

@@ -1,5 +1,6 @@
 //! [`Client`], which enqueues, awaits and manages jobs without running a node.
 
+mod actors;
 mod admin;
 mod connection;
 mod outcomes;
@@ -15,6 +16,7 @@ use meshwork_actors::jobs::enqueue::{
     Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
 };
 use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{Leases, StoreError};
@@ -27,6 +29,9 @@ use crate::outcome::Outcome;
 
 /// How long the list of nodes is used for placing jobs before it is read again.
 const NODES_FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// A job whose id is younger than this has just been enqueued, and is not worth an immediate lookup.
+const NEW_FOR_MS: u64 = 25;
 
 /// A connection to a mesh's store, for a program that enqueues jobs but runs none.
 ///
@@ -141,13 +146,17 @@ impl Client {
     ///
     /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
+        crate::handler::effects::may_send()?;
         self.placer().await?.enqueue(self.open_store()?, batch).await
     }
 
     /// Waits until the job has finished, and returns its outcome.
     ///
-    /// The client polls the store: at once, after 25 ms, and then less and less often, down to once
-    /// per second. All waiting callers share these queries, 512 jobs to each. The wait continues
+    /// The client polls the store. It first looks up a job that has just been enqueued after about the
+    /// time that jobs of its type have recently taken, or 25 ms at most, and any other job at once. It
+    /// then polls less and less often, down to once per second.
+    ///
+    /// All waiting callers share these queries, 512 jobs to each. The wait continues
     /// while the database is unavailable. Dropping the future does not affect the job.
     ///
     /// # Errors
@@ -158,7 +167,8 @@ impl Client {
         &self,
         ticket: &Ticket<J>,
     ) -> Result<Outcome<J::Output>, OutcomeError> {
-        self.outcome_of(ticket.id()).await
+        let is_new = unix_ms().abs_diff(ticket.id().unix_ms()) < NEW_FOR_MS;
+        self.await_job(ticket.id(), is_new.then_some(J::NAME)).await
     }
 
     /// Waits up to `limit` for the job to finish. Returns `None` on timeout, which does not cancel
@@ -189,9 +199,19 @@ impl Client {
         &self,
         job: JobId,
     ) -> Result<Outcome<T>, OutcomeError> {
+        self.await_job(job, None).await
+    }
+
+    /// Waits for a job. `handler` is set if the job has just been enqueued.
+    async fn await_job<T: DeserializeOwned>(
+        &self,
+        job: JobId,
+        handler: Option<&'static str>,
+    ) -> Result<Outcome<T>, OutcomeError> {
         crate::durable::calls::may_await()?;
         let (caller, recorded) = oneshot::channel();
-        self.0.connection.awaits.send((job, caller)).await.map_err(|_| OutcomeError::Stopped)?;
+        let awaits = &self.0.connection.awaits;
+        awaits.send((job, handler, caller)).await.map_err(|_| OutcomeError::Stopped)?;
         recorded.await.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
     }
 

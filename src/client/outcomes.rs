@@ -20,8 +20,8 @@ use tokio::sync::{mpsc, oneshot};
 
 type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
-/// A job, and the caller that waits for its outcome.
-pub(super) type Awaited = (JobId, Caller);
+/// A job, its handler if it has just been enqueued, and the caller that waits for its outcome.
+pub(super) type Awaited = (JobId, Option<&'static str>, Caller);
 
 /// Answers callers until `awaited` is closed or the store is permanently unavailable.
 pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Awaited>) {
@@ -52,10 +52,15 @@ pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Await
             }
             () = timer => {}
         }
-        for (job, caller) in arrived.drain(..) {
+        for (job, handler, caller) in arrived.drain(..) {
             last_waiter += 1;
-            callers.insert(WaiterId(last_waiter), caller);
-            outcomes.handle(Clock.now(), Input::Await { waiter: WaiterId(last_waiter), job });
+            let waiter = WaiterId(last_waiter);
+            callers.insert(waiter, caller);
+            let input = match handler {
+                Some(handler) => Input::AwaitOwn { waiter, job, handler },
+                None => Input::Await { waiter, job },
+            };
+            outcomes.handle(Clock.now(), input);
         }
         outcomes.handle_timeout(Clock.now());
         while let Some(effect) = outcomes.poll_effect() {
