@@ -3,8 +3,15 @@
 //! The PostgreSQL store gets the same checks in `tests/system`.
 
 use std::fs;
+use std::time::Duration;
 
+use meshwork_actors::store::sqlite::SqliteOptions;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::actors::Next;
+use meshwork_protocol::store::{Prune, Replay};
 use meshwork_test_support::released::{Sandbox, check_store, store_file};
+use meshwork_test_support::stores::hosted::{open, reading, version};
+use meshwork_test_support::stores::{START_MS, TestClock, ask, id, register, start_sqlite, state};
 
 fn check_sqlite(name: &str, schedules: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
@@ -32,6 +39,52 @@ fn released_sqlite_7_store_opens_and_runs() {
 #[test]
 fn released_sqlite_8_store_opens_and_runs() {
     check_sqlite("sqlite-8", &["yearly"]);
+}
+
+/// The released file has no actor, so this adds the rows of one as version 0.1.2 writes them.
+fn add_actor(file: &rusqlite::Connection) {
+    let job = "
+        INSERT INTO jobs (id, handler, arguments, key, tenant, priority, run_at_ms, max_attempts, pinned, origin, enqueued_ms)
+        VALUES (?1, 'echo', 'null', 'k', 'default', 0, 0, 5, 1, '(timer)', 0)";
+    let job_state = "
+        INSERT INTO job_states (seq, state, affinity, priority, due_ms, token, handler, tenant, serial_key, finished_ms)
+        SELECT last_insert_rowid(), ?1, 1, 0, steady_ms + ?2, 0, 1, 'default', ?3, ?4 FROM store";
+    for (n, state, due_in_ms, serial) in [
+        (1, JobState::Succeeded, -20, None),
+        (2, JobState::Succeeded, -20, Some("k")),
+        (3, JobState::Scheduled, 5_000, None),
+        (4, JobState::Queued, -7, None),
+        (5, JobState::Cancelled, 5_000, None),
+        (6, JobState::Queued, -3, Some("k")),
+    ] {
+        let finished_ms = state.is_final().then_some(START_MS.cast_signed());
+        file.execute(job, [id(n).as_bytes()]).unwrap();
+        file.execute(job_state, (state.number(), due_in_ms, serial, finished_ms)).unwrap();
+    }
+    file.execute("INSERT INTO meshwork_states VALUES ('default', 'k', 7, 'v7')", []).unwrap();
+}
+
+#[actix::test]
+async fn actors_of_sqlite_8_keep_their_states_timers_and_message_ids() {
+    let folder = tempfile::tempdir().unwrap();
+    let copy = folder.path().join("jobs.db");
+    fs::write(&copy, fs::read(store_file("sqlite-8.db")).unwrap()).unwrap();
+    add_actor(&rusqlite::Connection::open(&copy).unwrap());
+    // This wall clock is behind the file's, so the steady clock continues at its last reading.
+    let options = SqliteOptions { clock: TestClock::new().source(), ..SqliteOptions::default() };
+    let (store, arbiter) = start_sqlite(&copy, &options);
+    let [a] = register(&store, ["a"]).await;
+
+    let opened = open(&store, &a, reading("k")).await;
+    let Next::Timer { spec, late } = &opened.next else { panic!("{opened:?}") };
+    assert_eq!((spec.id, late.as_millis()), (id(4), 7));
+    assert_eq!((opened.state, opened.timers), (version(7), [6, 4, 3].map(id).into()));
+    ask(&store, Replay { jobs: vec![id(5)] }).await.unwrap();
+    assert_eq!(open(&store, &a, reading("k")).await.timers, [6, 5, 4, 3].map(id));
+    let prune = Prune { state: JobState::Succeeded, age: Duration::ZERO, max: 9 };
+    assert_eq!((ask(&store, prune).await, state(&store, 2).await), (Ok(1), JobState::Succeeded));
+    store.close().await;
+    arbiter.stop();
 }
 
 #[test]

@@ -12,4 +12,5 @@ mod store_inbox;
 mod store_shared_file;
 mod store_space;
 mod store_sqlite;
+mod store_turns;
 mod stores;

@@ -73,6 +73,8 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE job_states DROP undone; ALTER TABLE meshwork_steps DROP received;
         DROP INDEX meshwork_open_waits; DROP INDEX meshwork_signal_ids; DROP INDEX meshwork_unread_signals;
         DROP TABLE meshwork_holds; DROP TABLE meshwork_undo_waits; DROP TABLE meshwork_undoers;
+        DROP TABLE meshwork_timers; DROP INDEX ended; ALTER TABLE job_states DROP is_message;
+        CREATE INDEX ended ON job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
         PRAGMA user_version = 8";
     Connection::open(path).unwrap().execute_batch(&format!("{revert}; {changes}")).unwrap();
     open(path)

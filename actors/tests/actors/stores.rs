@@ -15,6 +15,11 @@ mod sqlite {
     }
 
     #[test]
+    fn hosts_actors_as_the_model_does() {
+        model::check_actors(async |rule| Subject::sqlite_with(rule));
+    }
+
+    #[test]
     fn answers_like_the_memory_store_under_limits() {
         model::check_with_limits(
             async |rule| Subject::sqlite_with(rule),

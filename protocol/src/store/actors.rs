@@ -7,11 +7,16 @@
 //!
 //! Timers and stored messages are ordered by their due times, and among equals by their insertion.
 //! The front of the key stays ahead of every timer if it has the [`fired_origin`], has an error from an
-//! earlier attempt, or is held by another node. So does a [hold](super::unwinding) on the key.
+//! earlier attempt, is snoozed, or is held by another node or by the owner's job scheduler. So does a
+//! [hold](super::unwinding) on the key. A timer that an operator runs or retries is due from then on, unless
+//! it was due before.
 //!
 //! Both requests carry the turns of many actors, at most one for each. Each turn takes effect as a whole
 //! or not at all, whatever happens to the others. Both are safe to repeat, and fail with
 //! [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
+//!
+//! A store may interleave the turns of one request. PostgreSQL waits for no other transaction, so it may
+//! also refuse a turn, or report an actor as blocked, because a row is locked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +26,14 @@ use super::requests::{NewJob, Request};
 use super::turns::{State, StateKey};
 use crate::handlers::HandlerSet;
 use crate::id::{JobId, Owner};
-use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::job::{Claim, ClaimedJob, JobSpec, TIMER_ORIGIN};
 #[cfg(doc)]
 use crate::job::{fired_origin, timer_origin};
+
+/// Returns the address of the actor whose [timers](Opened::timers) include `job` while it is unfinished.
+pub fn timer_address(job: &JobSpec) -> Option<&Arc<str>> {
+    job.key.as_ref().filter(|_| job.origin.as_str() == TIMER_ORIGIN)
+}
 
 /// Reads what some actors have to do next, and claims their first messages.
 #[derive(Clone, Debug)]
@@ -79,7 +89,7 @@ pub struct Opened {
     /// The stored messages behind a front that the owner holds, as [`ReadTurn`](super::turns::ReadTurn)
     /// selects them. They also end before a message that comes after a due timer.
     pub followers: Vec<Arc<JobSpec>>,
-    /// Whether the actor has no due timer, and no stored message besides those in this response.
+    /// Whether the actor has no due timer, no hold, and no stored message besides those in this response.
     pub is_complete: bool,
     /// Whether the queue of the probe is paused, or a mesh-wide limit applies to it.
     pub is_restricted: bool,
@@ -103,7 +113,7 @@ pub enum Next {
         /// How long it has been due.
         late: Duration,
     },
-    /// A message that the owner does not hold.
+    /// A message that the owner does not hold or does not accept, or a hold on the key.
     Blocked,
 }
 
@@ -149,12 +159,13 @@ pub struct CloseTurn {
     /// Set if no [`OpenTurn`] has preceded the calls. The actor must then have this number of timers,
     /// none of them due, and no stored message or hold.
     pub unread: Option<usize>,
-    /// A timer that fires, which must be unfinished, and its message. The timer is deleted, and the message
-    /// is inserted unclaimed as the front of the key. The previous front must be one that a timer may
-    /// overtake. It is next in line, without its claim, and its start is [undone](super::Unstart).
-    /// Such a turn has no leader, followers or calls.
+    /// A timer that fires, which must be unfinished and due, and its message. The timer is deleted, and the
+    /// message is queued as the front of the key. The previous front must come after the timer. It returns
+    /// to its place in the order of insertion, without its claim, and its start is [undone](super::Unstart).
+    /// If the message's id exists, only the timer is deleted. Such a turn has no leader, followers or calls.
     pub fires: Option<(JobId, NewJob)>,
     /// Timers of the actor to delete, even if they are claimed. Other ids, and jobs with a serial key, are ignored.
+    /// A timer that is the prerequisite of an unfinished job is cancelled instead, also when it fires.
     pub voids: Vec<JobId>,
     /// The messages, timers and other jobs to insert unclaimed, after the calls. They have no unique key,
     /// debounce key or prerequisites. One whose id exists is skipped.
@@ -205,10 +216,10 @@ pub enum Closed {
         /// Whether the actor may now have a stored message or a due timer. It is `false` after a turn
         /// that has no leader, fires no timer and inserts no job.
         has_more: bool,
-        /// The positions of the signals whose receiver is unknown or has finished.
+        /// The positions of the signals whose receiver is unknown or has finished. A repeat lists none.
         undelivered: Vec<usize>,
     },
-    /// A call has to be stored first: its id exists, its queue is paused or a mesh-wide limit applies.
+    /// A call has to be stored first: its id is taken, its queue is paused or a mesh-wide limit applies.
     Declined,
     /// A condition on the state, the leader, the followers, the order or the timers does not hold.
     Conflict,

@@ -21,10 +21,6 @@ use crate::router::{Router, rank};
 /// How many reserved jobs of one tenant a claim looks past.
 pub const LOOK_PAST: usize = 64;
 
-/// How much longer a message to a durable actor stays reserved for its owner. Waiting out a short
-/// delay is cheaper than moving the actor, which costs a read on each of two nodes and a wasted turn.
-pub const MESSAGE_WAIT_MS: u64 = 250;
-
 /// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
 /// jobs of any age. Its cost would otherwise grow with the number of waiting tenants.
 pub const SKIPPED_TENANTS_MAX: usize = 64;

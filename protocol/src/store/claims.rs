@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use crate::fair::{AtLimit, HeldUp};
 use crate::id::{NodeId, Tenant};
-use crate::store::affinity::{LOOK_PAST, Left, MESSAGE_WAIT_MS, SKIPPED_TENANTS_MAX};
+use crate::store::affinity::{LOOK_PAST, Left, SKIPPED_TENANTS_MAX};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
@@ -96,11 +96,10 @@ pub trait DueJobs {
     ) -> Result<Vec<DueJob>, Self::Error>;
 
     /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
-    /// The flag is whether the job is a message to a durable actor.
     ///
     /// # Errors
     /// The store's.
-    fn reserved_for(&mut self, seq: u64) -> Result<Option<(NodeId, bool)>, Self::Error>;
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Self::Error>;
 }
 
 /// Every claim of this number takes one job from the other end of the order.
@@ -394,8 +393,7 @@ impl<D: DueJobs> Selection<'_, D> {
     ) -> Result<bool, D::Error> {
         let Some(reserve) = self.tenants.reserve else { return Ok(false) };
         if !self.reserved.due_ms.contains_key(&seq) {
-            let Some((node, is_message)) = self.due.reserved_for(seq)? else { return Ok(false) };
-            let due_ms = due_ms.saturating_add(MESSAGE_WAIT_MS * u64::from(is_message));
+            let Some(node) = self.due.reserved_for(seq)? else { return Ok(false) };
             self.reserved.due_ms.insert(seq, due_ms);
             let range = (node, level.priority, tenant.clone());
             let oldest_ms = self.reserved.oldest_ms.entry(range).or_insert(due_ms);
@@ -462,7 +460,7 @@ pub(super) struct InMemory<'a> {
     pub(super) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
     pub(super) any: &'a BTreeMap<HandlerQueue, DueSet>,
     /// The affinity of each job that has a key.
-    pub(super) keyed: &'a BTreeMap<u64, (NodeId, bool)>,
+    pub(super) keyed: &'a BTreeMap<u64, NodeId>,
     pub(super) node: &'a NodeId,
     /// Handlers of one tenant each, whose jobs are left out.
     pub(super) except: &'a HeldUp,
@@ -522,8 +520,8 @@ impl<'a> DueJobs for InMemory<'a> {
         Ok(due.map(|due| due.jobs(level, tenant, max, self.skipped)).unwrap_or_default())
     }
 
-    fn reserved_for(&mut self, seq: u64) -> Result<Option<(NodeId, bool)>, Infallible> {
-        Ok(self.keyed.get(&seq).filter(|(node, _)| node != self.node).cloned())
+    fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Infallible> {
+        Ok(self.keyed.get(&seq).filter(|node| *node != self.node).cloned())
     }
 }
 
@@ -784,8 +782,7 @@ mod tests {
         let jobs: Vec<(u64, &str, i16, bool)> = jobs.collect();
         let Due { own, any, node, handler, .. } = &Due::new(&jobs);
         let owner = NodeId::new("b").unwrap();
-        let keyed: &BTreeMap<_, _> =
-            &jobs.iter().map(|job| (job.0, (owner.clone(), false))).collect();
+        let keyed: &BTreeMap<_, _> = &jobs.iter().map(|job| (job.0, owner.clone())).collect();
         let (except, skipped) = (&HeldUp::new(), &BTreeSet::new());
         let mut due = InMemory { own, any, keyed, node, except, skipped };
         let reserve = Some(crate::fair::Reserve { age: Duration::from_secs(2), need: 2 });

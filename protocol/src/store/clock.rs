@@ -104,6 +104,11 @@ impl StoreTime {
         due.ms.saturating_sub(self.by(due.clock))
     }
 
+    /// Returns the earlier of two times, which may be on different clocks. Of equal ones it returns `a`.
+    pub fn earlier(self, a: DueTime, b: DueTime) -> DueTime {
+        std::cmp::min_by_key(a, b, |due| i128::from(due.ms) - i128::from(self.by(due.clock)))
+    }
+
     /// Converts a time on either clock to the wall clock.
     pub fn wall_ms(self, due: DueTime) -> u64 {
         due.ms.saturating_add(self.unix_ms).saturating_sub(self.by(due.clock)).min(NUMBER_MAX)

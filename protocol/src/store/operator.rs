@@ -270,7 +270,8 @@ pub struct AttemptError {
 }
 
 /// Removes jobs that ended long ago, those first that ended first. Their ids are forgotten: a job of the
-/// same id is a new one. One that another has waited for stays until that has ended.
+/// same id is a new one. One that another has waited for stays until that has ended. A succeeded
+/// message to an actor stays for at least [`MESSAGE_KEPT`](super::limits::MESSAGE_KEPT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {
     /// In this state; of one that is not final nothing is removed.

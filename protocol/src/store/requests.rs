@@ -30,7 +30,7 @@ pub struct NewJob {
     /// [admit](super::gates::admit_insert) it.
     pub claim: bool,
     /// Start it too where it is claimed: its handler begins as soon as that is committed. Ignored for a job
-    /// whose [terms](crate::job::Terms::may_start_at_once) do not allow it.
+    /// whose [terms](crate::job::Terms::may_start_at_once) do not allow it, and for a timer.
     pub start: bool,
 }
 

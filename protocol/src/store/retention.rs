@@ -10,7 +10,9 @@ use super::limits::{
     PRUNE_EVERY, PRUNE_MAX, PRUNE_PAUSE_MIN, PRUNE_SMALL, PRUNE_SMALL_FOR, RETENTION_MIN, SWEEP_MAX,
 };
 use super::operator::Prune;
-use super::retention_rules::{EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope};
+use super::retention_rules::{
+    EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope, message_age,
+};
 use crate::id::JobId;
 use crate::job::JobState;
 use crate::time::Instant;
@@ -24,7 +26,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 ///
 /// By default, succeeded and cancelled jobs are kept for 7 days and dead jobs for 30 days. Each
 /// period is measured from when the job finished, and must be at least 1 minute. Pass the value to
-/// `MeshBuilder::retention`.
+/// `MeshBuilder::retention`. A succeeded message to a durable actor is kept for at least 10 minutes.
 ///
 /// # Examples
 ///
@@ -160,7 +162,11 @@ impl Pruner {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
-            let ages: BTreeSet<_> = ages.chain([default]).collect();
+            let mut ages: BTreeSet<_> = ages.chain([default]).collect();
+            // A sweep passes each job once, so a later step has to delete the messages that were too young.
+            if ages.len() > 1 {
+                ages.extend(ages.clone().iter().map(|age| age.map(|it| message_age(state, it))));
+            }
             states.extend(ages.iter().flatten().map(|&age| {
                 let is_over = |period: &Option<Duration>| period.is_some_and(|it| it <= age);
                 let sweep = Sweep {
@@ -220,11 +226,12 @@ impl Pruner {
     /// Moves the sweep past the listed jobs. The store has kept the `spared` ones of those requests.
     pub fn swept(&mut self, listed: &[EndedJob], spared: Vec<JobId>, took: Duration, now: Instant) {
         let has_more = listed.len() >= SWEEP_MAX;
-        if let Some(sweep) = self.states.first_mut().and_then(|it| it.sweep.as_mut()) {
+        if let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first_mut() {
+            let has_later_step = message_age(step.state, step.age) > step.age;
             sweep.from_ms = listed.last().map_or(sweep.from_ms, |last| last.finished_ms + 1);
             sweep.spared.retain(|_| has_more);
             sweep.spared.extend(spared);
-            sweep.has_lost_some |= sweep.spared.len() > SWEEP_MAX;
+            sweep.has_lost_some |= sweep.spared.len() > SWEEP_MAX && !has_later_step;
             sweep.spared.truncate(SWEEP_MAX);
             if sweep.has_lost_some && !has_more && sweep.rewinds <= now {
                 *sweep = Sweep {
@@ -424,6 +431,23 @@ mod tests {
                 (pruner.expired(&[]).len(), pruner.sweep().unwrap().from_ms),
                 (retried, from_ms)
             );
+        }
+    }
+
+    #[test]
+    fn a_later_step_deletes_the_messages_that_a_short_sweep_has_to_spare() {
+        let (kept, short) = (Retention::indefinite(), Retention::indefinite().until_delivered());
+        for (default, rule, handler) in [(kept, short, "h"), (short, kept, "other")] {
+            let rules = rules_of(RuleScope::Handler, "h", rule);
+            let mut pruner = Pruner::new(default, rules.into(), Instant::ZERO);
+            let (handler, queue) = (handler.parse().unwrap(), "q".parse().unwrap());
+            let job = [EndedJob { finished_ms: 7, id: JobId::from_bytes([1; 16]), handler, queue }];
+            let later = crate::store::limits::MESSAGE_KEPT;
+            for (age, spared) in [(RETENTION_MIN, SWEEP_MAX + 1), (later, 0)] {
+                assert_eq!((pruner.sweep().unwrap().age, pruner.expired(&job).len()), (age, 1));
+                pruner.swept(&job, vec![job[0].id; spared], Duration::ZERO, Instant::ZERO + DAY);
+            }
+            assert_eq!(pruner.sweep().unwrap().from_ms, 8, "the short sweep does not start over");
         }
     }
 

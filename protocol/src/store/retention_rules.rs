@@ -6,9 +6,21 @@
 
 use std::time::Duration;
 
+use super::clock::StoreTime;
+use super::limits::MESSAGE_KEPT;
 use super::requests::Request;
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::JobState;
+
+/// Returns the age at which a message to an actor is deleted, if other jobs in `state` are at `age`.
+pub fn message_age(state: JobState, age: Duration) -> Duration {
+    if state == JobState::Succeeded { age.max(MESSAGE_KEPT) } else { age }
+}
+
+/// Returns `true` if a finished message to an actor is too young for any rule to delete it.
+pub fn keeps_message(now: StoreTime, state: JobState, finished_ms: u64) -> bool {
+    state == JobState::Succeeded && !now.ended_ago(MESSAGE_KEPT).any(|ms| ms.contains(&finished_ms))
+}
 
 /// The kind of name in a rule. A handler's rule takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +83,7 @@ pub struct EndedJob {
     pub queue: QueueName,
 }
 
-/// Deletes listed jobs, except those that are still needed or have been retried since.
+/// Deletes listed jobs, except those that are still needed, are [kept](keeps_message) or have been retried since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PruneListed {
     /// The state in which they were listed.

@@ -67,7 +67,9 @@ impl LeaseEnd {
 ///   together never start a job more than `max_attempts` times. Each job that has attempts left is
 ///   then retried alone, to find out which one causes the crash. If the node crashes while a job is
 ///   the only one started, the crash counts against that job's
-///   [`crash_budget`](Self::crash_budget).
+///   [`crash_budget`](Self::crash_budget). Messages to durable actors run beside jobs, so a crash
+///   counts against each started message that was already being retried after a crash. If there is no
+///   such message, it counts against a job that was being retried alone.
 /// - **Lease expiry.** The attempt is not counted, because nothing failed. The expiry counts
 ///   against the job's [`lapse_budget`](Self::lapse_budget), and the job is due again after 1
 ///   second ([`LAPSE_PAUSE`]).
@@ -94,7 +96,7 @@ impl Default for CrashRule {
 /// The number of node crashes and lease expiries counted against a job. See [`CrashRule`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
-    /// The number of node crashes during which this was the only started job on that node.
+    /// The number of node crashes that were attributed to this job.
     pub crashes: u32,
     /// The number of times that a node's lease expired while this job was running.
     pub lapses: u32,
@@ -113,6 +115,10 @@ pub struct HeldJob {
     pub at_most_once: bool,
     /// Whether somebody has cancelled it while it ran.
     pub is_cancelled: bool,
+    /// Whether it is a [message](JobSpec::is_message) to an actor, which needs no slot.
+    pub is_message: bool,
+    /// Whether it was started during an earlier crash, and has not returned since.
+    pub is_suspect: bool,
 }
 
 /// What the end of its node's lease makes of a job.
@@ -140,17 +146,21 @@ impl CrashRule {
     /// slot. This method therefore assumes that only the `slots` jobs that were marked first have
     /// actually run. A later job may have run too, if an earlier one had finished but its result
     /// was not yet stored. To be safe, a job that is marked as started and must not run again is
-    /// always treated as having run.
+    /// always treated as having run. So is a started message to a durable actor, which needs no slot.
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
-        let mut starts: Vec<u64> = held.iter().filter_map(|job| job.started).collect();
+        let jobs = held.iter().filter(|job| !job.is_message);
+        let mut starts: Vec<u64> = jobs.filter_map(|job| job.started).collect();
         starts.sort_unstable();
         let ahead = starts.get(slots as usize).copied().unwrap_or(u64::MAX);
-        let was_alone = starts.len() == 1;
+        let started = || held.iter().filter(|job| job.started.is_some());
+        let was_alone = started().count() == 1;
+        let blames_job = starts.len() == 1 && !started().any(|it| it.is_message && it.is_suspect);
         let orphan = |job: &HeldJob| {
             let (is_started, is_crash) = (job.started.is_some(), end == LeaseEnd::Crash);
             let is_cancelled = is_started && job.is_cancelled;
             let is_over = is_started && (job.at_most_once || (is_crash && job.is_last));
-            let had_begun = job.started.is_some_and(|started| started < ahead) || is_over;
+            let had_begun = job.started.is_some_and(|nth| job.is_message || nth < ahead) || is_over;
+            let is_blamed = was_alone || job.is_suspect && (job.is_message || blames_job);
             let mut orphaned = Orphaned {
                 state: JobState::Queued,
                 had_begun,
@@ -161,7 +171,7 @@ impl CrashRule {
             };
             match end {
                 _ if is_cancelled => orphaned.state = JobState::Cancelled,
-                LeaseEnd::Crash if was_alone && is_started => self.charge_crash(&mut orphaned),
+                LeaseEnd::Crash if is_blamed && is_started => self.charge_crash(&mut orphaned),
                 LeaseEnd::Crash if had_begun => orphaned.error = Some(INTERRUPTED.into()),
                 LeaseEnd::Lapse if had_begun => self.charge_lapse(&mut orphaned),
                 _ => {}
@@ -266,7 +276,15 @@ mod tests {
     fn started(place: u64, crashes: u32, lapses: u32) -> HeldJob {
         let charges = Charges { crashes, lapses };
         let started = Some(place);
-        HeldJob { started, charges, is_last: false, at_most_once: false, is_cancelled: false }
+        HeldJob {
+            started,
+            charges,
+            is_last: false,
+            at_most_once: false,
+            is_cancelled: false,
+            is_message: false,
+            is_suspect: false,
+        }
     }
 
     /// What a lapse or a stop makes of a job, which suspects nobody.

@@ -14,6 +14,7 @@ mod due;
 mod edges;
 mod family;
 mod gates;
+mod hosting;
 mod leases;
 mod letters;
 mod limit_state;
@@ -26,6 +27,7 @@ mod progress;
 mod queues;
 mod reads;
 mod replay;
+mod roster;
 mod row;
 mod runs;
 mod schedule_rows;
@@ -53,6 +55,7 @@ use self::row::{Row, SerialKey, UniqueKey};
 use self::sets::remove_from;
 use self::step_list::StepList;
 use self::unwindings::Unwindings;
+use super::actors::timer_address;
 use super::claims::{ClaimTurns, DueJob, DueSet};
 use super::clock::{DueTime, StoreTime};
 use super::error::{StoreError, StoreResult};
@@ -106,7 +109,7 @@ pub struct JobTable {
     /// The last renewal of each lease that has ended without a shutdown.
     crashed: BTreeMap<NodeId, u64>,
     schedules: schedule_rows::ScheduleTable,
-    states: HashMap<super::turns::StateKey, super::turns::State>,
+    states: BTreeMap<super::turns::StateKey, super::turns::State>,
     /// Counts starts.
     starts: u64,
     /// Since when queues are paused, by the time of day.
@@ -118,7 +121,7 @@ pub struct JobTable {
     /// Queued, and suspected of crashing a node.
     suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a key.
-    keyed: BTreeMap<u64, (NodeId, bool)>,
+    keyed: BTreeMap<u64, NodeId>,
     /// Whose turn it is at claims.
     turns: ClaimTurns,
     /// Scheduled and failed, by handler and queue, and by when they become due.
@@ -138,6 +141,8 @@ pub struct JobTable {
     /// Those with a serial key that are not final: the one that is behind nobody, then the others in their
     /// order.
     serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
+    /// The unfinished timers of each actor.
+    timers: BTreeMap<SerialKey, BTreeSet<u64>>,
     /// Those that are behind or parked, by handler and queue.
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
     /// Who waits for whom.
@@ -273,7 +278,8 @@ impl JobTable {
             && is_free
             && (admission == Admission::Granted || !self.gates.rules.restricts(&job.spec))
             && !self.is_paused(job.spec.terms.queue.as_ref());
-        let start = claim && job.start && job.spec.terms.may_start_at_once();
+        let start =
+            claim && job.start && job.spec.terms.may_start_at_once() && !job.spec.is_timer();
         self.starts += u64::from(start);
         let row = Row {
             spec: without_prerequisites(&job.spec),
@@ -285,6 +291,7 @@ impl JobTable {
                 _ => first,
             },
             due,
+            timer_due: timer_address(&job.spec).map(|_| due),
             owner: claim.then(|| owner.node.clone()),
             token: FencingToken(if claim { self.token_floor.max(1) } else { 0 }),
             attempts: u32::from(start),
@@ -506,6 +513,9 @@ impl JobTable {
         if let Some(key) = row.serial_key() {
             remove_from(&mut self.serial, &key, &(row.is_behind, seq));
         }
+        if let Some(key) = row.timer_key() {
+            remove_from(&mut self.timers, &key, &seq);
+        }
         match row.state {
             _ if row.is_parked => {
                 self.gates.remove_parked(seq, &row);
@@ -552,6 +562,9 @@ impl JobTable {
         if let Some(key) = row.serial_key() {
             self.serial.entry(key).or_default().insert((row.is_behind, seq));
         }
+        if let Some(key) = row.timer_key() {
+            self.timers.entry(key).or_default().insert(seq);
+        }
         match row.state {
             _ if row.is_parked => {
                 self.gates.add_parked(seq, &row);
@@ -562,12 +575,7 @@ impl JobTable {
             }
             JobState::Queued => {
                 self.suspects.extend(row.is_suspect.then_some(seq));
-                self.keyed.extend(
-                    row.spec
-                        .key
-                        .as_ref()
-                        .map(|_| (seq, (row.affinity.clone(), row.spec.is_message()))),
-                );
+                self.keyed.extend(row.spec.key.as_ref().map(|_| (seq, row.affinity.clone())));
                 let (of, priority) = (HandlerQueue::of(&row.spec), row.spec.priority);
                 let due = self.due.entry(of.clone()).or_default();
                 due.insert(priority, row.due_job(seq));

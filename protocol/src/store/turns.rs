@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::requests::{NewJob, Request};
+use super::requests::Request;
 use crate::id::{JobId, Tenant};
 use crate::job::{Claim, JobSpec};
 
@@ -25,6 +25,12 @@ impl StateKey {
     pub fn of(job: &JobSpec) -> Option<Self> {
         Some(Self { tenant: job.tenant.clone(), key: job.terms.serial.clone()? })
     }
+}
+
+/// Returns `true` if `job` can run in the turn of `leader`. One that the store has to check when it starts
+/// takes a turn of its own.
+pub fn may_follow(leader: &JobSpec, job: &JobSpec) -> bool {
+    !job.terms.at_most_once && job.terms.expires.is_none() && job.terms.queue == leader.terms.queue
 }
 
 /// The text that is stored under a key. The default is that of a key without one.
@@ -75,7 +81,7 @@ impl Request for ReadTurn {
     type Response = (State, Vec<Arc<JobSpec>>);
 }
 
-/// Finishes a leader and its followers, replaces a state and inserts jobs, all or nothing.
+/// Finishes a leader and its followers and replaces a state, all or nothing.
 #[derive(Clone, Debug, Default)]
 pub struct CommitTurn {
     /// The leader and its result. Without one, only the state's version fences the request.
@@ -84,8 +90,6 @@ pub struct CommitTurn {
     pub followers: Vec<(JobId, Arc<str>)>,
     /// A key, the version that it must have, and its new state.
     pub change: Option<(StateKey, i64, State)>,
-    /// Jobs without a unique key, a debounce key or prerequisites.
-    pub jobs: Vec<NewJob>,
 }
 
 impl Request for CommitTurn {

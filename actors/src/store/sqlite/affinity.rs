@@ -9,10 +9,9 @@ use super::columns::name;
 use super::database::Tx;
 use super::operation::{Operation, Precedence, Reply};
 
-/// The affinity of job `?1` and whether it is a message, if it has a key and the affinity is not node `?2`.
+/// The affinity of job `?1`, if it has a key and the affinity is not node `?2`.
 pub(super) const RESERVED_FOR: &str = "
-    SELECT n.id, j.pinned AND j.key IS s.serial_key
-    FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN nodes n ON n.seq = s.affinity
+    SELECT n.id FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN nodes n ON n.seq = s.affinity
     WHERE s.seq = ?1 AND s.affinity <> ?2 AND j.key IS NOT NULL";
 const OLDEST: &str = "
     SELECT s.seq, h.name, j.key, h.queue

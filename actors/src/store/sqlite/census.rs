@@ -43,6 +43,17 @@ macro_rules! later {
     };
 }
 
+/// Selects the dead messages to actors, or the other dead jobs.
+macro_rules! dead {
+    ($is_message:literal) => {
+        concat!(
+            "SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key, finished_ms
+            FROM job_states INDEXED BY ended WHERE state = 6 AND finished_ms IS NOT NULL AND is_message = ",
+            $is_message
+        )
+    };
+}
+
 /// Reads only the index.
 const QUEUED: &str = tallies!(
     "SELECT seq, handler, 1 AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key
@@ -63,11 +74,7 @@ const HELD: &str = tallies!(
     "SELECT seq, handler, state, due_by, due_ms, tenant, limit_key
     FROM job_states INDEXED BY held WHERE state IN (2, 3)"
 );
-const DEAD: &str = tallies!(
-    "SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key
-    FROM job_states INDEXED BY ended WHERE state = 6 AND finished_ms IS NOT NULL
-    ORDER BY finished_ms DESC"
-);
+const DEAD: &str = tallies!(dead!(0), " UNION ALL ", dead!(1), " ORDER BY finished_ms DESC");
 
 const ONE: &str = "
     SELECT s.handler, s.state, s.due_by, s.tenant, s.limit_key, 1, s.due_ms, s.seq, s.seq, h.name, h.queue

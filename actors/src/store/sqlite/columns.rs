@@ -1,6 +1,7 @@
 //! Converts numbers and names to and from SQLite columns, whose integers are signed and whose text
 //! is unchecked.
 
+use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use rusqlite::Row;
 use rusqlite::types::Type;
 
@@ -13,6 +14,13 @@ pub(super) fn number(n: u64) -> i64 {
 pub(super) fn unsigned(row: &Row<'_>, at: usize) -> rusqlite::Result<u64> {
     let n: i64 = row.get(at)?;
     u64::try_from(n).map_err(|_| rusqlite::Error::IntegralValueOutOfRange(at, n))
+}
+
+/// Reads a clock from the lowest bit of column `at`, and its time from the next column.
+pub(super) fn due_time(row: &Row<'_>, at: usize) -> rusqlite::Result<DueTime> {
+    let is_steady = row.get::<_, i64>(at)? & ClockKind::Steady as i64 != 0;
+    let clock = if is_steady { ClockKind::Steady } else { ClockKind::TimeOfDay };
+    Ok(DueTime { clock, ms: unsigned(row, at + 1)? })
 }
 
 /// A name in column `at`, as `parse` checks it.

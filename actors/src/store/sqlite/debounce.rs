@@ -62,7 +62,7 @@ const END: &str = "
     WHERE j.id = ?1 AND s.debounce_key IS NOT NULL";
 pub(super) const FINISHED_WITH: &str = "
     SELECT j.id, s.replaced_by FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq
-    WHERE s.state = ?1 AND s.finished_ms = ?2 AND s.replaced_by IS NOT NULL";
+    WHERE s.state = ?1 AND s.is_message = 0 AND s.finished_ms = ?2 AND s.replaced_by IS NOT NULL";
 pub(super) const WAITING_FOR: &str = "
     SELECT j.id FROM jobs b CROSS JOIN job_states l ON l.seq = b.seq
     CROSS JOIN job_states s INDEXED BY meshwork_bursts CROSS JOIN jobs j ON j.seq = s.seq

@@ -203,10 +203,9 @@ impl DueJobs for DueRows<'_> {
         jobs.query_map(of, job)?.collect()
     }
 
-    fn reserved_for(&mut self, seq: u64) -> rusqlite::Result<Option<(NodeId, bool)>> {
+    fn reserved_for(&mut self, seq: u64) -> rusqlite::Result<Option<NodeId>> {
         let mut read = self.tx.connection.prepare_cached(RESERVED_FOR)?;
-        let node =
-            |row: &rusqlite::Row<'_>| Ok(name(row, 0, NodeId::new).ok().zip(row.get(1).ok()));
+        let node = |row: &rusqlite::Row<'_>| Ok(name(row, 0, NodeId::new).ok());
         Ok(read.query_row((number(seq), self.owner), node).optional()?.flatten())
     }
 }

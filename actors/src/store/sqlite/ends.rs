@@ -25,7 +25,7 @@ pub(super) const BEHIND: u8 = 2;
 
 pub(super) const IS_BEHIND: &str = "
     SELECT 1 FROM job_states INDEXED BY serial_keys
-    WHERE tenant = ?1 AND serial_key = ?2 AND state IN (0, 1, 2, 3, 5)";
+    WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL";
 /// The greatest `due_by` says whether any job waits for others.
 pub(super) const ANY_BEHIND: &str = "
     SELECT due_by FROM job_states INDEXED BY behind
@@ -37,7 +37,7 @@ macro_rules! follow {
         concat!(
             "UPDATE job_states SET due_by = due_by - 2 WHERE due_by & 2 AND seq = (
                 SELECT s.seq FROM job_states e CROSS JOIN job_states s INDEXED BY serial_keys
-                ON s.tenant = e.tenant AND s.serial_key = e.serial_key AND s.state IN (0, 1, 2, 3, 5)
+                ON s.tenant = e.tenant AND s.serial_key = e.serial_key AND s.finished_ms IS NULL
                 WHERE e.seq = ",
             $ended,
             " ORDER BY s.due_by & 2, s.seq LIMIT 1)"
@@ -52,7 +52,7 @@ pub(super) const FOLLOW_JOB: &str = follow!("(SELECT seq FROM jobs WHERE id = ?1
 pub(super) const STEP_BACK: &str = "
     UPDATE job_states SET due_by = due_by + 2 WHERE due_by IN (4, 5) AND seq = (
         SELECT s.seq FROM job_states e CROSS JOIN job_states s INDEXED BY serial_keys
-        ON s.tenant = e.tenant AND s.serial_key = e.serial_key AND s.state IN (0, 1, 2, 3, 5) AND s.due_by & 2 = 0
+        ON s.tenant = e.tenant AND s.serial_key = e.serial_key AND s.finished_ms IS NULL AND s.due_by & 2 = 0
         WHERE e.seq = ?1
     )";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";

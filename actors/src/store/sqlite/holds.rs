@@ -20,7 +20,7 @@ const KEY: &str =
 /// The front job of a key if it has one, and then the oldest jobs behind it.
 pub(super) const PLACES: &str = sql!("
     SELECT seq, due_by >= " BLOCKED ", due_by & " BEHIND " FROM job_states INDEXED BY serial_keys
-    WHERE tenant = ?1 AND serial_key = ?2 AND state IN " UNFINISHED " ORDER BY due_by & " BEHIND ", seq LIMIT 2");
+    WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL ORDER BY due_by & " BEHIND ", seq LIMIT 2");
 pub(super) const UNDOER: &str = sql!("
     SELECT u.seq FROM meshwork_undoers u CROSS JOIN job_states s ON s.seq = u.seq
     WHERE u.tenant = ?1 AND u.serial_key = ?2 AND s.state = " SCHEDULED " AND s.due_by & " BEHIND " ORDER BY u.seq");

@@ -34,6 +34,7 @@ use super::gates::{PARKED, debit, parks};
 use super::mailbox;
 use super::operation::{Operation, Precedence, Reply};
 use super::prerequisites::wait_for;
+use super::timers;
 use super::whole::{BY_ID, claimed_job, due_columns, millis};
 
 /// A row, found by the job's id.
@@ -60,8 +61,8 @@ const INSERT_JOB: &str = "
 const INSERT_STATE: &str = "
     INSERT INTO job_states (
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
-        expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms
-    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19)";
+        expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms, is_message
+    ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)";
 pub(super) const HOLDER: &str = "
     SELECT j.id, s.seq, s.expires_ms IS NOT NULL
     FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
@@ -230,36 +231,7 @@ fn insert(
     {
         return Ok(inserted);
     }
-    let Overrides { retry, timeout } = spec.overrides;
-    let (run_at_ms, delay_ms) = due_columns(spec.due);
-    let (expires_at_ms, expires_after_ms) = spec.terms.expires.map(due_columns).unzip();
-    let inserted = tx.connection.prepare_cached(INSERT_JOB)?.execute(params![
-        spec.id.as_bytes(),
-        spec.handler.as_str(),
-        spec.arguments,
-        spec.key,
-        spec.tenant.as_str(),
-        spec.priority,
-        run_at_ms,
-        spec.max_attempts,
-        spec.pinned,
-        spec.origin.as_str(),
-        number(spec.enqueued_ms.min(NUMBER_MAX)),
-        retry.map(|retry| millis(retry.backoff)),
-        retry.map(|retry| millis(retry.backoff_max)),
-        timeout.map(millis),
-        delay_ms,
-        spec.terms.at_most_once,
-        expires_at_ms,
-        expires_after_ms.flatten(),
-        spec.terms.trace.as_ref().map(TraceContext::as_str),
-        spec.terms.queue.as_ref().map(QueueName::as_str),
-        spec.terms.metadata.as_ref().map(Metadata::to_json),
-    ])?;
-    if inserted == 0 {
-        return Ok(Inserted::Duplicate);
-    }
-    let seq = tx.connection.last_insert_rowid();
+    let Some(seq) = insert_spec(tx, spec)? else { return Ok(Inserted::Duplicate) };
     let (first, due) = tx.now.first_state(spec.due);
     let expires = spec.terms.expires.map(|expires| tx.now.expiry(expires));
     let is_behind = is_behind(tx, spec)?;
@@ -280,7 +252,8 @@ fn insert(
             && !tx.is_paused(spec.terms.queue.as_ref())
     };
     let owner = owner.filter(|_| job.claim).filter(is_free);
-    let is_started = owner.is_some() && job.start && spec.terms.may_start_at_once();
+    let is_started =
+        owner.is_some() && job.start && spec.terms.may_start_at_once() && !spec.is_timer();
     let state = match owner {
         Some(_) if is_started => JobState::Running,
         Some(_) => JobState::Claimed,
@@ -307,12 +280,45 @@ fn insert(
         spec.terms.unique.is_some().then_some(handler),
         spec.terms.limit,
         is_started.then_some(number(tx.now.unix_ms)),
+        spec.is_message(),
     ])?;
+    timers::inserted(tx, seq, spec, due)?;
     debounce::inserted(tx, seq, spec)?;
     Ok(match owner {
         Some(_) => Inserted::held(FencingToken(token), is_started, admission == Admission::Granted),
         None => Inserted::Unclaimed,
     })
+}
+
+/// Inserts a job's row of `jobs` and returns its seq, unless the id exists.
+pub(super) fn insert_spec(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<Option<i64>> {
+    let Overrides { retry, timeout } = spec.overrides;
+    let (run_at_ms, delay_ms) = due_columns(spec.due);
+    let (expires_at_ms, expires_after_ms) = spec.terms.expires.map(due_columns).unzip();
+    let inserted = tx.connection.prepare_cached(INSERT_JOB)?.execute(params![
+        spec.id.as_bytes(),
+        spec.handler.as_str(),
+        spec.arguments,
+        spec.key,
+        spec.tenant.as_str(),
+        spec.priority,
+        run_at_ms,
+        spec.max_attempts,
+        spec.pinned,
+        spec.origin.as_str(),
+        number(spec.enqueued_ms.min(NUMBER_MAX)),
+        retry.map(|retry| millis(retry.backoff)),
+        retry.map(|retry| millis(retry.backoff_max)),
+        timeout.map(millis),
+        delay_ms,
+        spec.terms.at_most_once,
+        expires_at_ms,
+        expires_after_ms.flatten(),
+        spec.terms.trace.as_ref().map(TraceContext::as_str),
+        spec.terms.queue.as_ref().map(QueueName::as_str),
+        spec.terms.metadata.as_ref().map(Metadata::to_json),
+    ])?;
+    Ok((inserted == 1).then(|| tx.connection.last_insert_rowid()))
 }
 
 /// What stands in the way of a job with a unique key. Nobody writes beside this transaction, so what is not

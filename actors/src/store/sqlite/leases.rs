@@ -18,7 +18,7 @@ use super::served::record_queues;
 
 pub(super) const HELD: &str = "
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
-        s.attempts >= j.max_attempts, j.at_most_once, s.cancelled
+        s.attempts >= j.max_attempts, j.at_most_once, s.cancelled, s.is_message, s.suspect
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
     WHERE s.state IN (2, 3) AND s.owner = ?1 ORDER BY s.seq";
 pub(super) const CANCELLING: &str = "
@@ -193,7 +193,17 @@ fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
             let charges = Charges { crashes: row.get(2)?, lapses: row.get(5)? };
             let place = (row.get::<_, i64>(0)?, JobId::from_bytes(row.get(3)?));
             let (is_last, at_most_once, is_cancelled) = (row.get(6)?, row.get(7)?, row.get(8)?);
-            Ok((place, HeldJob { started, charges, is_last, at_most_once, is_cancelled }))
+            let (is_message, is_suspect) = (row.get(9)?, row.get(10)?);
+            let job = HeldJob {
+                started,
+                charges,
+                is_last,
+                at_most_once,
+                is_cancelled,
+                is_message,
+                is_suspect,
+            };
+            Ok((place, job))
         })?
         .collect::<Result<Vec<_>, _>>()?;
     let (slots, foretold): (u32, u8) = tx

@@ -4,6 +4,7 @@
 macro_rules! sql {
     (@ SCHEDULED) => { 0 };
     (@ QUEUED) => { 1 };
+    (@ CLAIMED) => { 2 };
     (@ RUNNING) => { 3 };
     (@ SUCCEEDED) => { 4 };
     (@ FAILED) => { 5 };

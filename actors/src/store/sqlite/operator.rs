@@ -7,23 +7,24 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::bulk::Delete;
-use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::PRUNE_MAX;
-use meshwork_protocol::store::retention_rules::{EndedJob, ListEnded, PruneListed};
+use meshwork_protocol::store::retention_rules::{
+    EndedJob, ListEnded, PruneListed, keeps_message, message_age,
+};
 use meshwork_protocol::store::rules::{Charges, failure};
 use meshwork_protocol::store::{AttemptError, JobRecord, JobSummary, Prune, ReadJob, ReadOptions};
 use rusqlite::{OptionalExtension, Row};
 
-use super::columns::{name, number, unsigned};
+use super::columns::{due_time, name, number, unsigned};
 use super::database::Tx;
 use super::debounce::remove_sharing;
 use super::duplicates::{forget_duplicates, holder_of};
-use super::ends::BEHIND;
 use super::family::hand_over;
 use super::jobs::whole;
 use super::operation::{Operation, Precedence, Reply};
 use super::prerequisites::{forget_prerequisites, named_by};
 use super::reads::{progress, state};
+use super::timers::forget_timers;
 use super::whole::{WITHOUT_ARGUMENTS, claimed_job};
 
 const RECORD: &str = "
@@ -38,17 +39,28 @@ const ERRORS: &str = "
     FROM attempt_errors e JOIN nodes n ON n.seq = e.node WHERE e.seq = ?1 ORDER BY e.token";
 /// Without those that one which has not ended has waited for.
 pub(super) const OLD: &str = "
-    SELECT seq FROM job_states INDEXED BY ended
-    WHERE state = ?1 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
+    SELECT finished_ms, seq FROM job_states INDEXED BY ended
+    WHERE state = ?1 AND is_message = ?5 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
         WHERE p.awaited = job_states.seq AND w.state IN (0, 1, 2, 3, 5)
     ) ORDER BY finished_ms LIMIT ?4";
-const ENDED: &str = "
-    SELECT s.finished_ms, j.id, h.name, h.queue
-    FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.state = ?1 AND s.finished_ms BETWEEN ?2 AND ?3 ORDER BY s.finished_ms";
+
+/// Selects the finished messages to actors, or the other finished jobs.
+macro_rules! ended {
+    ($is_message:literal) => {
+        concat!(
+            "SELECT s.finished_ms, j.id, h.name, h.queue, s.seq
+            FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
+            WHERE s.state = ?1 AND s.finished_ms BETWEEN ?2 AND ?3 AND s.is_message = ",
+            $is_message
+        )
+    };
+}
+
+pub(super) const ENDED: &str = concat!(ended!(0), " UNION ALL ", ended!(1), " ORDER BY 1, 5");
 const IS_OLD: &str = "
-    SELECT 1 FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
+    SELECT is_message, finished_ms FROM job_states
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
 const ATTEMPTS: &str = "
     SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
         SELECT token, attempt, node, 5 AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
@@ -66,11 +78,7 @@ const REMOVE: [&str; 3] = [
 pub(super) fn summary(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<JobSummary> {
     let state = state(row, 4)?;
     let due_in = if matches!(state, JobState::Scheduled | JobState::Failed) {
-        // Also of one that is behind another, or parked.
-        let steady = row.get::<_, i8>(8)?.cast_unsigned() % BEHIND == ClockKind::Steady as u8;
-        let clock = if steady { ClockKind::Steady } else { ClockKind::TimeOfDay };
-        let due = DueTime { clock, ms: unsigned(row, 9)? };
-        Some(Duration::from_millis(tx.now.until(due)))
+        Some(Duration::from_millis(tx.now.until(due_time(row, 8)?)))
     } else {
         None
     };
@@ -205,12 +213,13 @@ impl Operation for PruneListed {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let (mut is_old, mut jobs) = (tx.connection.prepare_cached(IS_OLD)?, Vec::new());
+        let is_kept =
+            |row: &Row<'_>| Ok(row.get(0)? && keeps_message(tx.now, self.state, unsigned(row, 1)?));
         for job in &self.jobs {
-            jobs.extend(
-                is_old
-                    .exists((job.as_bytes(), self.state.number(), number(self.until_ms)))?
-                    .then_some(*job),
-            );
+            let of = (job.as_bytes(), self.state.number(), number(self.until_ms));
+            if is_old.query_row(of, is_kept).optional()? == Some(false) {
+                jobs.push(*job);
+            }
         }
         Delete { jobs }.execute(tx)
     }
@@ -225,13 +234,18 @@ impl Operation for Prune {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let (mut select, mut old) = (tx.connection.prepare_cached(OLD)?, Vec::new());
-        for times in tx.now.ended_ago(self.age) {
-            let max = (self.max.min(PRUNE_MAX) - old.len()) as i64;
-            let bounds = (self.state.number(), number(*times.start()), number(*times.end()), max);
-            for seq in select.query_map(bounds, |row| row.get(0))? {
-                old.push(seq?);
+        let (state, max) = (self.state.number(), self.max.min(PRUNE_MAX));
+        for (is_message, age) in [(false, self.age), (true, message_age(self.state, self.age))] {
+            for times in tx.now.ended_ago(age) {
+                let (from_ms, to_ms) = (number(*times.start()), number(*times.end()));
+                let bounds = (state, from_ms, to_ms, max as i64, is_message);
+                for job in select.query_map(bounds, |row| <(i64, i64)>::try_from(row))? {
+                    old.push(job?);
+                }
             }
         }
+        old.sort_unstable();
+        let mut old: Vec<i64> = old.into_iter().take(max).map(|(_, seq)| seq).collect();
         remove(tx, &mut old, self.state)?;
         Ok(Ok(old.len()))
     }
@@ -245,6 +259,7 @@ pub(super) fn remove(tx: &Tx<'_>, seqs: &mut Vec<i64>, state: JobState) -> rusql
     // A statement per job would open every index each time.
     let seqs = serde_json::json!(seqs).to_string();
     hand_over(tx, &seqs)?;
+    forget_timers(tx, &seqs)?;
     for sql in REMOVE {
         tx.connection.prepare_cached(sql)?.execute([&seqs])?;
     }

@@ -13,14 +13,14 @@ use super::jobs::{
 };
 use super::leases::{CANCELLING, HELD, REQUEUE};
 use super::open::{SqliteOptions, open};
-use super::operator::OLD;
+use super::operator::{ENDED, OLD};
 use super::prerequisites::{AWAITED_BY, MAKE_DUE, NOTE_END, PREREQUISITES};
 use super::queues::OF_SET;
 use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
 use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
 use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
-use super::{family, holds, mailbox, scan, signals, unwinding};
+use super::{family, holds, hosting, mailbox, roster, scan, signals, timers, unwinding};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
@@ -162,7 +162,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
         (
             OLD,
             vec![
-                "SEARCH job_states USING COVERING INDEX ended (state=? AND finished_ms>? AND finished_ms<?)",
+                "SEARCH job_states USING COVERING INDEX ended (state=? AND is_message=? AND finished_ms>? AND finished_ms<?)",
                 "CORRELATED SCALAR SUBQUERY 1",
                 "SEARCH p USING COVERING INDEX awaited_by (awaited=?)",
                 "SEARCH w USING INTEGER PRIMARY KEY (rowid=?)",
@@ -248,6 +248,13 @@ fn explanations_and_polls_scan_only_the_tables_of_nodes_and_handlers() {
     for (sql, scanned) in [
         (CANDIDATE, vec![]),
         (LINKS, vec![]),
+        (ENDED, vec![]),
+        (hosting::LINE, vec![]),
+        (hosting::FIND, vec![]),
+        (timers::OF_ACTOR, vec![]),
+        (roster::STATE_KEYS, vec![]),
+        (roster::SERIAL_KEY, vec![]),
+        (roster::MESSAGES, vec![]),
         (STEP_BACK, vec![]),
         (FINISHED_WITH, vec![]),
         (WAITING_FOR, vec![]),

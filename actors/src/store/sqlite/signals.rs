@@ -40,26 +40,40 @@ impl Operation for PostSignal {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut sent = tx.connection.prepare_cached(SENT)?;
-        let undelivered = match sent.query_row([self.address()], |row| row.try_into()).optional()? {
-            Some((_, job, false)) => return Ok(Ok(Posted::Stored(JobId::from_bytes(job)))),
-            Some((entry, _, true)) => Some(entry),
-            None => None,
-        };
-        if let Some(job) = &self.start
-            && find(tx, &self.to)?.is_none()
-        {
-            insert(tx, vec![NewJob { claim: false, ..job.clone() }])?;
-        }
-        let posted = post(tx, self)?;
-        if let (Posted::Stored(_), Some(entry)) = (posted, undelivered) {
-            remove_entry(tx, entry)?;
-        }
-        Ok(Ok(posted))
+        post_signal(tx, self, UNREAD_SIGNALS_MAX).map(Ok)
     }
 }
 
-fn post(tx: &Tx<'_>, signal: &PostSignal) -> rusqlite::Result<Posted> {
+/// Posts a signal, unless its receiver has `unread_max` unread ones.
+pub(super) fn post_signal(
+    tx: &Tx<'_>,
+    signal: &PostSignal,
+    unread_max: usize,
+) -> rusqlite::Result<Posted> {
+    let mut sent = tx.connection.prepare_cached(SENT)?;
+    let undelivered = match sent.query_row([signal.address()], |row| row.try_into()).optional()? {
+        Some((_, job, false)) => return Ok(Posted::Stored(JobId::from_bytes(job))),
+        Some((entry, _, true)) => Some(entry),
+        None => None,
+    };
+    if let Some(job) = &signal.start
+        && find(tx, &signal.to)?.is_none()
+    {
+        insert(tx, vec![NewJob { claim: false, ..job.clone() }])?;
+    }
+    let posted = post(tx, signal, unread_max)?;
+    if let (Posted::Stored(_), Some(entry)) = (posted, undelivered) {
+        remove_entry(tx, entry)?;
+    }
+    Ok(posted)
+}
+
+pub(super) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
+    let mut count = tx.connection.prepare_cached(COUNT_UNREAD)?;
+    count.query_row([job], |row| row.get(0)).map(|unread: u32| unread as usize)
+}
+
+fn post(tx: &Tx<'_>, signal: &PostSignal, unread_max: usize) -> rusqlite::Result<Posted> {
     let Some((seq, job, has_finished)) = find(tx, &signal.to)? else {
         return Ok(signal.without_receiver());
     };
@@ -72,9 +86,7 @@ fn post(tx: &Tx<'_>, signal: &PostSignal) -> rusqlite::Result<Posted> {
     if has_finished {
         return Ok(Posted::Finished(job));
     }
-    let unread: u32 =
-        tx.connection.prepare_cached(COUNT_UNREAD)?.query_row([seq], |row| row.get(0))?;
-    if unread as usize >= UNREAD_SIGNALS_MAX {
+    if count_unread(tx, seq)? >= unread_max {
         return Ok(Posted::Full(job));
     }
     let (at_ms, ready_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));

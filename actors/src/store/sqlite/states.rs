@@ -9,7 +9,6 @@ use rusqlite::OptionalExtension;
 use super::columns::number;
 use super::database::Tx;
 use super::ends::may_have_ended;
-use super::family::insert;
 use super::holds::is_held;
 use super::operation::{Operation, Precedence, Reply};
 use super::reads::state;
@@ -23,7 +22,7 @@ const WRITE: &str = "
 const DELETE: &str = "DELETE FROM meshwork_states WHERE tenant = ?1 AND key = ?2";
 const BEHIND: &str = "
     SELECT seq, due_by < 4 AND due_ms <= iif(due_by & 1, ?4, ?3) FROM job_states INDEXED BY serial_keys
-    WHERE tenant = ?1 AND serial_key = ?2 AND state IN (0, 1, 2, 3, 5) AND due_by & 2 = 2 ORDER BY seq";
+    WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL AND due_by & 2 = 2 ORDER BY seq";
 const STANDING: &str = "SELECT state, token, owner, started_ms FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
 const SUCCEED: &str = "
     UPDATE job_states SET state = 4, result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4,
@@ -33,10 +32,25 @@ const SUCCEED: &str = "
 /// A job's state, its token, and its owner and start time.
 type Standing = (JobState, i64, [Option<i64>; 2]);
 
-fn read(tx: &Tx<'_>, StateKey { tenant, key }: &StateKey, known: i64) -> rusqlite::Result<State> {
+/// Reads a state, without its record if it has the `known` version.
+pub(super) fn read(
+    tx: &Tx<'_>,
+    StateKey { tenant, key }: &StateKey,
+    known: i64,
+) -> rusqlite::Result<State> {
     let state = |row: &rusqlite::Row<'_>| Ok(State { version: row.get(0)?, record: row.get(1)? });
     let found = tx.connection.prepare_cached(READ)?.query_row((tenant.as_str(), key, known), state);
     Ok(found.optional()?.unwrap_or_default())
+}
+
+/// Replaces a state, or deletes it if the new one has no record.
+pub(super) fn write(tx: &Tx<'_>, key: &StateKey, state: &State) -> rusqlite::Result<()> {
+    let (tenant, key, State { version, record }) = (key.tenant.as_str(), &key.key, state);
+    match record {
+        Some(_) => tx.connection.prepare_cached(WRITE)?.execute((tenant, key, version, record))?,
+        None => tx.connection.prepare_cached(DELETE)?.execute((tenant, key))?,
+    };
+    Ok(())
 }
 
 impl Operation for ReadTurn {
@@ -69,7 +83,7 @@ impl Operation for CommitTurn {
 
     fn units(&self) -> usize {
         let record = self.change.as_ref().and_then(|(.., state)| state.record.as_deref());
-        1 + self.followers.len() + self.jobs.len() + record.map_or(0, str::len) / 1_024
+        1 + self.followers.len() + record.map_or(0, str::len) / 1_024
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
@@ -96,20 +110,14 @@ impl Operation for CommitTurn {
             }
         }
         let skipped = not_in(JobState::Scheduled)?;
-        if let Some((key, expected, State { version, record })) = &self.change {
+        if let Some((key, expected, new)) = &self.change {
             if !skipped.is_empty() || read(tx, key, *expected)?.version != *expected {
                 return Ok(Ok(Committed::Conflict));
             }
-            let (tenant, key) = (key.tenant.as_str(), &key.key);
-            match record {
-                _ if version == expected => 0,
-                Some(_) => {
-                    tx.connection.prepare_cached(WRITE)?.execute((tenant, key, version, record))?
-                }
-                None => tx.connection.prepare_cached(DELETE)?.execute((tenant, key))?,
-            };
+            if new.version != *expected {
+                write(tx, key, new)?;
+            }
         }
-        insert(tx, self.jobs.clone())?;
         let followers = self.followers.iter().map(|(job, result)| (job, result));
         let finished =
             followers.chain(self.leader.iter().map(|(claim, result)| (&claim.job, result)));

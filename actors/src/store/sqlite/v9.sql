@@ -44,6 +44,33 @@ CREATE TABLE meshwork_undoers (
 ) STRICT;
 CREATE INDEX meshwork_undoer_keys ON meshwork_undoers (tenant, serial_key);
 
+-- The timers of each actor, with their original due times. `seq` is that of the job, and the row lives as long.
+CREATE TABLE meshwork_timers (
+    tenant TEXT NOT NULL,
+    key TEXT NOT NULL,
+    seq INTEGER NOT NULL,
+    due_by INTEGER NOT NULL,
+    due_ms INTEGER NOT NULL,
+    PRIMARY KEY (tenant, key, seq)
+) STRICT, WITHOUT ROWID;
+INSERT INTO meshwork_timers (tenant, key, seq, due_by, due_ms)
+SELECT j.tenant, j.key, s.seq, s.due_by & 1, s.due_ms FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq
+WHERE s.state <> 4 AND j.origin = '(timer)' AND j.key IS NOT NULL;
+
+-- Messages to actors may be kept longer than other jobs. They have their own range among the finished jobs, so that
+-- pruning does not have to step over them.
+ALTER TABLE job_states ADD COLUMN is_message INTEGER NOT NULL DEFAULT 0;
+DROP INDEX ended;
+UPDATE job_states SET is_message = 1 WHERE serial_key IS NOT NULL
+    AND EXISTS (SELECT 1 FROM jobs j WHERE j.seq = job_states.seq AND j.pinned AND j.key = serial_key);
+CREATE INDEX ended ON job_states (state, is_message, finished_ms) WHERE finished_ms IS NOT NULL;
+
+-- The condition names no states. SQLite would build a table of them for each write, which doubles its cost, and every
+-- change of state would rewrite the entry.
+DROP INDEX serial_keys;
+CREATE INDEX serial_keys ON job_states (tenant, serial_key, due_by & 2)
+    WHERE serial_key IS NOT NULL AND finished_ms IS NULL;
+
 -- The rest brings the flows in flight up to date.
 
 -- Waits have received the signals of one name in order. Only a wait has a token, and its result begins with

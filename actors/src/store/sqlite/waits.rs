@@ -19,7 +19,7 @@ pub(super) const WAITS: &str = concat!("
         WHERE p.job = s.seq AND p.has_ended = 0 ORDER BY p.nth LIMIT 1
     ), NULL), iif(s.due_by & 2, (
         SELECT o.id FROM job_states f INDEXED BY serial_keys CROSS JOIN jobs o ON o.seq = f.seq
-        WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.state IN (0, 1, 2, 3, 5)
+        WHERE f.tenant = s.tenant AND f.serial_key = s.serial_key AND f.finished_ms IS NULL
             AND f.due_by & 2 = 0
         UNION ALL SELECT (SELECT u.job FROM meshwork_undo_waits u WHERE u.flow = k.flow ORDER BY u.nth, u.job)
         FROM meshwork_holds k WHERE k.tenant = s.tenant AND k.serial_key = s.serial_key

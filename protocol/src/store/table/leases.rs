@@ -25,6 +25,8 @@ impl JobTable {
             is_last: row.attempts >= row.spec.max_attempts,
             at_most_once: row.spec.terms.at_most_once,
             is_cancelled: row.is_cancelled,
+            is_message: row.spec.is_message(),
+            is_suspect: row.is_suspect,
         });
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();

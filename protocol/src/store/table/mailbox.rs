@@ -62,7 +62,7 @@ impl JobTable {
         }
     }
 
-    fn receiver(&self, to: &Receiver) -> Option<u64> {
+    pub(super) fn receiver(&self, to: &Receiver) -> Option<u64> {
         match to.clone() {
             Receiver::Job { job } => self.seqs.get(&job).copied(),
             Receiver::Holder { handler, tenant, unique } => {
@@ -71,7 +71,7 @@ impl JobTable {
         }
     }
 
-    fn post(&mut self, now: StoreTime, seq: u64, m: &PostSignal) -> Posted {
+    fn post(&mut self, now: StoreTime, seq: u64, m: &PostSignal, unread_max: usize) -> Posted {
         let (row, source) = (&self.rows[&seq], Source::signal(&m.signal));
         let job = row.spec.id;
         if row.mail.signal(&source, &m.id).is_some_and(|it| !row.is_undelivered(it)) {
@@ -80,7 +80,7 @@ impl JobTable {
         if row.state.is_final() {
             return Posted::Finished(job);
         }
-        if row.mail.unread_signals() >= UNREAD_SIGNALS_MAX {
+        if row.mail.unread_signals() >= unread_max {
             return Posted::Full(job);
         }
         let nth = self.mail(seq).push(Letter {
@@ -100,10 +100,14 @@ impl JobTable {
         self.arrived(now, seq, &source);
         Posted::Stored(job)
     }
-}
 
-impl Apply<PostSignal> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &PostSignal) -> StoreResult<Posted> {
+    /// Posts a signal, unless its receiver has `unread_max` unread ones.
+    pub(super) fn post_signal(
+        &mut self,
+        now: StoreTime,
+        m: &PostSignal,
+        unread_max: usize,
+    ) -> StoreResult<Posted> {
         let earlier = m.address().and_then(|it| self.keyed_signals.get(&it).copied());
         if let Some((seq, nth)) = earlier
             && let Some(row) = self.rows.get(&seq)
@@ -116,13 +120,19 @@ impl Apply<PostSignal> for JobTable {
             self.nudge_for(self.receiver(&m.to));
         }
         let Some(seq) = self.receiver(&m.to) else { return Ok(m.without_receiver()) };
-        let posted = self.post(now, seq, m);
+        let posted = self.post(now, seq, m, unread_max);
         if let (Posted::Stored(_), Some((seq, nth))) = (posted, earlier)
             && let Some(row) = self.rows.get_mut(&seq)
         {
             row.mail.remove(nth);
         }
         Ok(posted)
+    }
+}
+
+impl Apply<PostSignal> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &PostSignal) -> StoreResult<Posted> {
+        self.post_signal(now, m, UNREAD_SIGNALS_MAX)
     }
 }
 

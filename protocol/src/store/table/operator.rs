@@ -11,9 +11,13 @@ use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::PRUNE_MAX;
 use crate::store::operator::{JobRecord, JobSummary, Prune, ReadJob, Shrink};
-use crate::store::retention_rules::{EndedJob, ListEnded, PruneListed};
+use crate::store::retention_rules::{EndedJob, ListEnded, PruneListed, keeps_message};
 
 impl Row {
+    fn is_kept(&self, now: StoreTime) -> bool {
+        self.spec.is_message() && keeps_message(now, self.state, self.finished_ms)
+    }
+
     pub(super) fn summary(&self, now: StoreTime) -> JobSummary {
         let waits = matches!(self.state, JobState::Scheduled | JobState::Failed);
         let until = |due: DueTime| Duration::from_millis(now.until(due));
@@ -36,7 +40,7 @@ impl Row {
 }
 
 impl JobTable {
-    /// Deletes a finished job.
+    /// Deletes a finished job or a timer.
     pub(super) fn remove(&mut self, seq: u64) {
         if let Some(row) = self.take(seq) {
             self.seqs.remove(&row.spec.id);
@@ -115,7 +119,8 @@ impl Apply<ListEnded> for JobTable {
 
 impl Apply<PruneListed> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &PruneListed) -> StoreResult<Vec<JobId>> {
-        let is_old = |row: &Row| row.state == m.state && row.finished_ms <= m.until_ms;
+        let is_old =
+            |row: &Row| row.state == m.state && row.finished_ms <= m.until_ms && !row.is_kept(now);
         let jobs = m
             .jobs
             .iter()
@@ -126,7 +131,8 @@ impl Apply<PruneListed> for JobTable {
 
 impl Apply<Prune> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Prune) -> StoreResult<usize> {
-        let old: Vec<u64> = self.old(now, m.state, m.age, 0).take(m.max.min(PRUNE_MAX)).collect();
+        let old = self.old(now, m.state, m.age, 0).filter(|seq| !self.rows[seq].is_kept(now));
+        let old: Vec<u64> = old.take(m.max.min(PRUNE_MAX)).collect();
         old.iter().for_each(|seq| self.remove(*seq));
         Ok(old.len())
     }

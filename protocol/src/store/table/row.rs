@@ -32,6 +32,8 @@ pub(super) struct Row {
     pub(super) state: JobState,
     /// When it is or became due; by the steady clock, unless it is scheduled.
     pub(super) due: DueTime,
+    /// The original due time of an actor's timer.
+    pub(super) timer_due: Option<DueTime>,
     /// The node that holds it, if it is claimed or running. Its older generations hold nothing:
     /// registering a new one requeues their jobs.
     pub(super) owner: Option<NodeId>,
@@ -162,6 +164,12 @@ impl Row {
     pub(super) fn serial_key(&self) -> Option<SerialKey> {
         let key = self.spec.terms.serial.clone().filter(|_| !self.state.is_final());
         key.map(|key| (self.spec.tenant.clone(), key))
+    }
+
+    /// Returns the actor of an unfinished timer.
+    pub(super) fn timer_key(&self) -> Option<SerialKey> {
+        self.timer_due.filter(|_| !self.state.is_final())?;
+        Some((self.spec.tenant.clone(), self.spec.key.clone()?))
     }
 
     /// It is scheduled, and becomes due when others have ended, not by time alone.

@@ -8,13 +8,27 @@ use crate::job::{JobSpec, JobState};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::CHUNK_BYTES_MAX;
-use crate::store::requests::Insert;
-use crate::store::turns::{CommitTurn, Committed, ReadTurn, State};
+use crate::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
+
+impl JobTable {
+    /// Returns a state, without its record if it has the `known` version.
+    pub(super) fn read_state(&self, key: &StateKey, known: i64) -> State {
+        let mut state = self.states.get(key).cloned().unwrap_or_default();
+        state.record.take_if(|_| state.version == known);
+        state
+    }
+
+    pub(super) fn write_state(&mut self, key: &StateKey, state: &State) {
+        match state.record {
+            Some(_) => self.states.insert(key.clone(), state.clone()),
+            None => self.states.remove(key),
+        };
+    }
+}
 
 impl Apply<ReadTurn> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadTurn) -> StoreResult<(State, Vec<Arc<JobSpec>>)> {
-        let mut state = self.states.get(&m.key).cloned().unwrap_or_default();
-        state.record.take_if(|_| state.version == m.known);
+        let state = self.read_state(&m.key, m.known);
         let (key, mut bytes) = ((m.key.tenant.clone(), m.key.key.clone()), 0);
         let jobs = self.serial.get(&key).filter(|_| self.unwindings.holder(&key).is_none());
         let behind = jobs.into_iter().flat_map(|jobs| jobs.range((true, 0)..)).take(m.max);
@@ -48,14 +62,8 @@ impl Apply<CommitTurn> for JobTable {
             if !skipped.is_empty() || self.states.get(key).map_or(0, |it| it.version) != *expected {
                 return Ok(Committed::Conflict);
             }
-            match new.record {
-                Some(_) => self.states.insert(key.clone(), new.clone()),
-                None => self.states.remove(key),
-            };
+            self.write_state(key, new);
         }
-        self.insert_all(now, &Insert::by_store(m.jobs.clone()));
-        self.edges.released =
-            m.jobs.iter().map(|job| job.spec.priority).max().max(self.edges.released);
         let started_ms =
             m.leader.as_ref().and_then(|(claim, _)| self.rows[&self.seqs[&claim.job]].started_ms);
         let leader = m.leader.iter().map(|(claim, result)| (claim.job, result.clone()));

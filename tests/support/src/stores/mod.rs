@@ -1,8 +1,10 @@
 //! Stores under test, and the two suites that every store must pass.
 
 pub mod conformance;
+pub mod hosted;
 pub mod json_cases;
 pub mod model;
+mod model_turns;
 mod requests;
 mod subject;
 

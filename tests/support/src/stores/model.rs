@@ -22,6 +22,7 @@ use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::TestRunner;
 
+use super::model_turns::{Plan, host, some_mail, some_plans};
 use crate::stores::*;
 
 /// A message, or a turn of the clock. Nodes, jobs and tokens are few, so that they meet.
@@ -41,6 +42,8 @@ enum Step {
     Rewind(runs::Rewind),
     /// Each running job with a serial key commits a turn with up to this many followers.
     Turns(usize),
+    /// The node opens and closes the turns of some actors.
+    Host(Owner, Vec<Plan>),
     Transfer(Transfer),
     Retake(Retake),
     Release(Release),
@@ -355,6 +358,28 @@ fn chain_step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// Steps in which actors get messages and timers and take turns, among all other steps.
+fn actor_step() -> impl Strategy<Value = Step> {
+    let live = || select(vec![owner("a", 1), owner("a", 1), owner("b", 1)]);
+    let long_ms = [limits::TIMER_RECHECK, limits::MESSAGE_KEPT].map(|it| it.as_millis() as u64);
+    prop_oneof![
+        6 => step(),
+        9 => (live(), some_plans(JOBS)).prop_map(|(owner, plans)| Step::Host(owner, plans)),
+        6 => proptest::collection::vec(some_mail(JOBS), 1..4).prop_map(|jobs| {
+            Step::Insert(Insert { owner: owner("a", 1), jobs: jobs.into_iter().map(|job| unclaimed(job, "a")).collect() })
+        }),
+        4 => prop_oneof![6 => 1_u64..6, 1 => select(long_ms.to_vec())].prop_map(Step::Wait),
+        3 => some_claim_due(live()),
+        2 => (some_claims(), some_end()).prop_map(|(claims, disposition)| {
+            let ended = |claim| Ended { claim, disposition: disposition.clone() };
+            Step::Finish(Finish::new(claims.into_iter().map(ended).collect()))
+        }),
+        1 => some_jobs().prop_map(|jobs| Step::Cancel(Cancel { jobs })),
+        1 => live().prop_map(|owner| Step::Restart(owner.node)),
+        3 => Just(Step::Delete(Delete { jobs: (0..JOBS).map(id).collect() })),
+    ]
+}
+
 fn some_limit() -> impl Strategy<Value = Step> {
     let targets = vec![
         LimitTarget::key("k/*"),
@@ -632,11 +657,13 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
                     leader: Some((running.claim, "1".into())),
                     followers: next.iter().map(|job| (job.id, "2".into())).collect(),
                     change: Some((key, state.version, new)),
-                    jobs: Vec::new(),
                 };
                 let _answers = (both!(read), both!(commit));
             }
             Vec::new()
+        }
+        Step::Host(owner, plans) => {
+            given(host([model, subject], &owner, &plans, JOBS).await, &owner)
         }
         Step::Transfer(m) => {
             given(both!(m.clone()).iter().flatten().map(|moved| moved.claim), &m.to)
@@ -851,7 +878,11 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
     let mut used = BTreeSet::new();
     for (step, how) in steps {
         let mut step = aim(step, how, &newest);
-        if let (Step::Claim(ClaimDue { owner, .. }), Aim::True | Aim::Stale) = (&mut step, how) {
+        if let (
+            Step::Claim(ClaimDue { owner, .. }) | Step::Host(owner, _),
+            Aim::True | Aim::Stale,
+        ) = (&mut step, how)
+        {
             let lease = ask(&model.store, LeaseOf { node: owner.node.clone() }).await.unwrap();
             *owner = lease.map_or(owner.clone(), |lease| lease.owner);
         }
@@ -885,7 +916,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
                 "{step:?} gave {claim:?} again"
             );
         }
-        if matches!(step, Step::Prune(_) | Step::Delete(_)) {
+        if matches!(step, Step::Prune(_) | Step::Delete(_) | Step::Host(..)) {
             // A job that is inserted again begins with new tokens.
             let rows = ask(&model.store, Lookup { jobs: newest.keys().copied().collect() }).await;
             let rows = rows.unwrap();
@@ -936,6 +967,12 @@ pub fn check_families(open: impl AsyncFn(CrashRule) -> Subject) {
     let aim = prop_oneof![3 => Just(Aim::True), 1 => some_aim()];
     let families = proptest::collection::vec((family_step(), aim), 1..160);
     check_conversations(open, Parking::AsTheModel, &families, crate::sized(3, 40));
+}
+
+/// Like [`check`], for the messages, timers and turns of actors.
+pub fn check_actors(open: impl AsyncFn(CrashRule) -> Subject) {
+    let turns = proptest::collection::vec((actor_step(), some_aim()), 1..120);
+    check_conversations(open, Parking::AsTheModel, &turns, crate::sized(4, 80));
 }
 
 /// Like [`check`], but also sets mesh-wide limits.

@@ -9,7 +9,7 @@ use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::peers::Peers;
 use meshwork_protocol::router::Router;
-use meshwork_protocol::store::affinity::{Left, MESSAGE_WAIT_MS, Reserve};
+use meshwork_protocol::store::affinity::{Left, Reserve};
 use meshwork_protocol::store::*;
 
 use super::fixtures::serial;
@@ -87,17 +87,15 @@ pub(super) async fn a_route_gives_jobs_to_their_owners_and_overflow_to_the_sende
     assert_eq!(claim_needing(&t, &a, 9).await, (vec![id(2)], vec![]));
 }
 
-pub(super) async fn a_message_waits_longer_for_its_node_than_other_keyed_jobs(t: Subject) {
+pub(super) async fn a_message_waits_as_long_for_its_node_as_other_keyed_jobs(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     let jobs = [(1, "k", "k", true), (2, "l", "l", false), (3, "m", "other", true)];
     let jobs = jobs.map(|(n, key, of, pinned)| {
         unclaimed(JobSpec { key: Some(key.into()), pinned, ..serial(n, of) }, "b")
     });
     insert(&t.store, &a, jobs.into()).await;
-    t.clock.advance(WAIT);
-    assert_eq!(claim_needing(&t, &a, 9).await.0, [2, 3].map(id));
-    t.clock.advance(Duration::from_millis(MESSAGE_WAIT_MS) - WAIT / 2);
+    t.clock.advance(WAIT / 2);
     assert_eq!(claim_needing(&t, &a, 9).await, (vec![], vec![left("b", WAIT / 2)]));
     t.clock.advance(WAIT / 2);
-    assert_eq!(claim_needing(&t, &a, 9).await.0, [id(1)]);
+    assert_eq!(claim_needing(&t, &a, 9).await.0, [1, 2, 3].map(id));
 }

@@ -2,6 +2,11 @@
 //!
 //! [`conformance_tests!`](crate::conformance_tests) turns each case into a test of one store.
 
+mod actor_admin;
+mod actor_commits;
+mod actor_fixtures;
+mod actor_messages;
+mod actor_timers;
 mod affinity;
 mod bulk;
 mod cancellation;
@@ -73,10 +78,53 @@ cases! {
         a_job_is_inserted_claimed_only_when_asked_and_due,
         accepting_needs_no_lease_but_claiming_does,
     }
+    actor_admin {
+        actors_are_listed_if_they_have_a_state_or_a_message,
+        reads_of_actors_keep_their_bounds,
+        an_actor_shows_its_live_timers_first_message_and_shelved_names,
+        a_state_is_replaced_or_deleted_only_at_its_version,
+        a_replacement_needs_an_address_a_format_and_a_bounded_state,
+        an_unreadable_state_needs_attention_wherever_its_message_is,
+        a_halted_or_failing_singleton_needs_attention_until_it_is_resumed,
+    }
+    actor_commits {
+        calls_are_stored_in_order_as_if_they_had_run_on_the_owner,
+        a_turn_keeps_replaces_or_deletes_the_state_at_its_version,
+        a_call_under_a_pause_or_a_limit_has_to_be_stored_first,
+        an_unread_call_overtakes_no_message_or_timer,
+        a_closed_turn_takes_effect_once_and_whole_or_not_at_all,
+        a_refused_turn_does_not_affect_the_others_of_its_request,
+        a_turn_reports_its_own_messages_and_due_timers,
+        a_turn_wakes_dependants_parents_and_receivers,
+        one_turn_may_overfill_a_mailbox_but_not_the_next,
+        retention_spares_young_succeeded_messages_and_nothing_else,
+    }
+    actor_messages {
+        turns_need_a_live_lease,
+        each_actor_of_each_tenant_is_opened_on_its_own,
+        an_open_turn_claims_the_front_once_whatever_its_affinity,
+        an_open_turn_claims_no_front_that_may_not_run,
+        an_open_turn_starts_only_a_message_that_may_start_at_once,
+        followers_end_before_the_first_message_that_has_to_wait,
+        a_hold_blocks_calls_timers_and_messages,
+        a_crash_is_charged_to_suspect_messages_before_a_suspect_job,
+    }
+    actor_timers {
+        timers_and_messages_are_ordered_by_due_time_and_then_insertion,
+        no_claim_or_insert_starts_a_timer,
+        a_claimed_timer_that_is_not_next_waits_again_in_its_place,
+        a_timer_takes_the_front_from_a_message_of_the_owner,
+        some_fronts_stay_ahead_of_every_timer,
+        a_timer_whose_message_exists_is_only_deleted,
+        a_turn_voids_only_the_timers_of_its_actor,
+        operators_cancel_retry_run_and_delete_timers,
+        a_timer_that_an_older_node_has_fired_is_listed_until_it_ends,
+        only_the_newest_timers_are_listed_but_any_can_be_next,
+    }
     affinity {
         a_keyed_job_is_left_to_its_node_until_it_is_old_and_needed,
         old_keyed_jobs_keep_their_tenants_turn,
-        a_message_waits_longer_for_its_node_than_other_keyed_jobs,
+        a_message_waits_as_long_for_its_node_as_other_keyed_jobs,
         a_route_gives_jobs_to_their_owners_and_overflow_to_the_sender,
     }
     claims {

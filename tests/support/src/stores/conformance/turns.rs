@@ -8,16 +8,13 @@ use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, St
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
+use crate::stores::hosted::version;
 use crate::stores::*;
 
 const DONE: Committed = Committed::Done { skipped: Vec::new() };
 
 fn key() -> StateKey {
     StateKey::of(&serial(1, "k")).unwrap()
-}
-
-fn version(version: i64) -> State {
-    State { version, record: (version != 0).then(|| format!("v{version}").into()) }
 }
 
 pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
@@ -41,7 +38,6 @@ pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
             leader: Some((claim(1, token), "1".into())),
             followers: vec![(id(follower), "2".into())],
             change: Some((key(), known, version(-7))),
-            jobs: vec![unclaimed(spec(8), "a"), unclaimed(serial(9, "k"), "a")],
         };
         ask(&t.store, turn).await.unwrap()
     };
@@ -56,9 +52,9 @@ pub(super) async fn a_turn_commits_once_and_whole_or_not_at_all(t: Subject) {
     );
     let mut due = brief(&claim_due(&t.store, &a, 9).await);
     due.sort_unstable();
-    assert_eq!(due, [4, 7, 8].map(|n| (id(n), 1, 1)));
+    assert_eq!(due, [4, 7].map(|n| (id(n), 1, 1)));
     assert_eq!(
-        (read().await, state(&t.store, 9).await),
+        (read().await, state(&t.store, 6).await),
         ((version(-7), vec![]), JobState::Scheduled)
     );
 }

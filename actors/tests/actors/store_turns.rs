@@ -1,0 +1,89 @@
+//! What the turns of actors write and announce in the stores that need no server.
+
+use std::fs;
+
+use futures_util::FutureExt;
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::sqlite::{SqliteOptions, SqliteStore};
+use meshwork_protocol::job::Prerequisite;
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::actors::{CloseTurn, Closed, Next};
+use meshwork_test_support::stores::hosted::*;
+use meshwork_test_support::stores::*;
+use rusqlite::Connection;
+
+#[actix::test]
+async fn turns_that_change_nothing_write_nothing_to_the_log() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let jobs = [message(1, "held"), message(2, "held"), timer(3, "due", 0)];
+    insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+    open(&t.store, &a, claiming("held")).await;
+    let empty = "PRAGMA wal_checkpoint(TRUNCATE)";
+    Connection::open(t.path()).unwrap().query_row(empty, [], |_| Ok(())).unwrap();
+    for key in ["held", "due", "idle"] {
+        open(&t.store, &a, claiming(key)).await;
+        let stale = CloseTurn { known: 1, ..calling(4, key) };
+        assert_eq!(close(&t.store, &a, stale).await, Closed::Conflict);
+    }
+    assert_eq!(fs::metadata(t.path().with_extension("db-wal")).unwrap().len(), 0);
+}
+
+#[actix::test]
+async fn a_timer_that_is_reset_leaves_no_row() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    for n in 1..9 {
+        let (voids, jobs) = (vec![id(n - 1)], vec![unclaimed(timer(n, "k", 9), "a")]);
+        close(&t.store, &a, CloseTurn { voids, jobs, ..CloseTurn::new(actor("k"), 0) }).await;
+    }
+    let file = Connection::open(t.path()).unwrap();
+    for table in ["jobs", "job_states", "meshwork_timers"] {
+        let count = format!("SELECT count(*) FROM {table}");
+        assert_eq!(file.query_row(&count, [], |row| row.get(0)), Ok(1), "{table}");
+    }
+}
+
+#[actix::test]
+async fn turns_see_the_messages_in_the_inbox() {
+    let t = Subject::sqlite();
+    let [a] = register(&t.store, ["a"]).await;
+    let file = Connection::open(t.path()).unwrap();
+    let send = |key: &str| {
+        let job = format!(r#"{{"handler":"digest","serial":"{key}","key":"{key}","pinned":true}}"#);
+        file.execute("INSERT INTO meshwork_inbox (job) VALUES (?1)", [job]).unwrap();
+    };
+    send("k");
+    let call = CloseTurn { unread: Some(0), ..calling(1, "k") };
+    assert_eq!(close(&t.store, &a, call).await, Closed::Conflict);
+    send("l");
+    assert_eq!(open(&t.store, &a, reading("l")).await.next, Next::Blocked);
+}
+
+#[actix::test]
+async fn a_turn_sends_a_notice_for_dependants_but_not_for_its_own_jobs() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut sqlite =
+        SqliteStore::open(folder.path().join("db"), &SqliteOptions::default()).unwrap();
+    let mut memory = MemoryStore::default();
+    for (mut notices, store) in [
+        (sqlite.notices().unwrap(), StoreHandle::of(&sqlite.start_fair().into_addr())),
+        (memory.notices(), StoreHandle::of(&memory.start_fair().into_addr())),
+    ] {
+        let ([a], mut dependant) = (register(&store, ["a"]).await, spec(3));
+        dependant.terms.after = Some([Prerequisite { job: id(2), must_succeed: true }].into());
+        let jobs = [message(1, "k"), message(2, "k"), dependant];
+        insert(&store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
+        for n in [1, 2] {
+            open(&store, &a, claiming("k")).await;
+            let (leader, jobs) =
+                (Some((claim(n, 1), answer(n))), vec![unclaimed(spec(n + 3), "a")]);
+            close(&store, &a, CloseTurn { leader, jobs, ..CloseTurn::new(actor("k"), 0) }).await;
+            let notice = notices.next().now_or_never().flatten();
+            assert_eq!(matches!(notice, Some(Notice::Nudge(_))), n == 2, "{notice:?}");
+        }
+        store.close().await;
+    }
+}

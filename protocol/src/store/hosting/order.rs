@@ -1,0 +1,47 @@
+//! The order of an actor's timers among its stored messages.
+
+use super::rows::{Holder, Stored, Timer};
+use crate::job::{JobSpec, fired_origin};
+use crate::store::clock::{DueTime, StoreTime};
+
+/// The time on the steady clock since which a job has been due, and its seq.
+type Place = (u64, u64);
+
+fn place(now: StoreTime, due: DueTime, seq: u64) -> Option<Place> {
+    (now.until(due) == 0).then(|| (now.due_since(due).ms, seq))
+}
+
+impl Timer {
+    fn place(&self, now: StoreTime) -> Option<Place> {
+        place(now, self.due, self.seq).filter(|_| !self.has_fired)
+    }
+
+    pub(super) fn is_due(&self, now: StoreTime) -> bool {
+        self.place(now).is_some()
+    }
+
+    /// Returns `true` if the timer is due, and became so before `message`.
+    pub(super) fn precedes(&self, now: StoreTime, message: &Stored) -> bool {
+        let other = place(now, message.due, message.seq);
+        self.place(now).is_some_and(|own| other.is_none_or(|other| own < other))
+    }
+
+    /// Returns `true` if the timer goes ahead of the front of a key that has no hold.
+    pub(super) fn overtakes(&self, now: StoreTime, front: &Stored, spec: &JobSpec) -> bool {
+        let may_be_moved = match front.holder {
+            Holder::Nobody => true,
+            // The job scheduler runs the other jobs of the key, and their handlers may have begun.
+            Holder::Owner => spec.is_message(),
+            Holder::Other => false,
+        };
+        may_be_moved
+            && !front.has_error
+            && self.precedes(now, front)
+            && spec.origin != fired_origin()
+    }
+}
+
+/// Returns the timer that has been due for longest.
+pub(super) fn first_due(now: StoreTime, timers: &[Timer]) -> Option<&Timer> {
+    timers.iter().filter(|it| it.is_due(now)).min_by_key(|it| it.place(now))
+}

@@ -1,0 +1,65 @@
+//! Short ways to build the messages, timers and turns of actors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::{Owner, Tenant};
+use meshwork_protocol::job::{Due, JobSpec, Terms, fired_origin, timer_origin};
+use meshwork_protocol::store::actors::*;
+use meshwork_protocol::store::turns::{State, StateKey};
+
+use super::requests::{ask, handlers, spec};
+
+pub fn actor(key: &str) -> StateKey {
+    StateKey { tenant: Tenant::default_tenant(), key: key.into() }
+}
+
+pub fn message(n: u64, key: &str) -> JobSpec {
+    let terms = Terms { serial: Some(key.into()), ..Terms::default() };
+    JobSpec { key: Some(key.into()), pinned: true, terms, ..spec(n) }
+}
+
+pub fn timer(n: u64, key: &str, ms: u64) -> JobSpec {
+    let (origin, due) = (timer_origin(), Due::After { ms });
+    JobSpec { origin, due, terms: Terms::default(), ..message(n, key) }
+}
+
+/// The message of a timer that fires.
+pub fn fired(n: u64, key: &str) -> JobSpec {
+    JobSpec { origin: fired_origin(), ..message(n, key) }
+}
+
+/// The result `n`, which took `n` milliseconds.
+pub fn answer(n: u64) -> Answer {
+    Answer { result: n.to_string().into(), ran: Duration::from_millis(n) }
+}
+
+/// A state, which has no record if its version is 0.
+pub fn version(version: i64) -> State {
+    State { version, record: (version != 0).then(|| format!("v{version}").into()) }
+}
+
+/// A turn that claims nothing.
+pub fn reading(key: &str) -> OpenTurn {
+    OpenTurn { key: actor(key), known: 0, held: None, may_claim: false, followers: 9, probe: None }
+}
+
+pub fn claiming(key: &str) -> OpenTurn {
+    OpenTurn { may_claim: true, ..reading(key) }
+}
+
+/// A turn that stores the call `n` to an actor without a state.
+pub fn calling(n: u64, key: &str) -> CloseTurn {
+    CloseTurn { calls: vec![(message(n, key).into(), answer(n))], ..CloseTurn::new(actor(key), 0) }
+}
+
+pub async fn open(store: &StoreHandle, owner: &Owner, turn: OpenTurn) -> Opened {
+    let request = OpenTurns { owner: owner.clone(), accepts: handlers(), turns: vec![turn] };
+    ask(store, request).await.unwrap().remove(0)
+}
+
+pub async fn close(store: &StoreHandle, owner: &Owner, turn: CloseTurn) -> Closed {
+    let request = CloseTurns { owner: owner.clone(), turns: vec![Arc::new(turn)] };
+    ask(store, request).await.unwrap().remove(0)
+}

@@ -1,0 +1,155 @@
+//! The part of the [model test](super::model) in which a node hosts two actors.
+
+use std::sync::Arc;
+
+use meshwork_protocol::id::{JobId, Owner};
+use meshwork_protocol::job::{Claim, Due, JobSpec, timer_origin};
+use meshwork_protocol::store::actors::*;
+use meshwork_protocol::store::*;
+use proptest::bool::weighted;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::hosted::*;
+use super::requests::*;
+use super::subject::Subject;
+
+const KEYS: [&str; 2] = ["s", "t"];
+
+/// How one actor's turn is opened and closed.
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    may_claim: bool,
+    followers: usize,
+    closes: bool,
+    /// Whether the turn calls or fires although the store has said that something else is next.
+    is_rash: bool,
+    is_stale: bool,
+    state: Option<i64>,
+    voids: usize,
+    sends: Option<JobSpec>,
+    signals: Option<u64>,
+}
+
+/// A message or a timer with an id below `ids`.
+pub(super) fn some_mail(ids: u64) -> impl Strategy<Value = JobSpec> {
+    (0..ids, select(vec!["s", "s", "t"]), 0..16, 1_u64..9).prop_map(|(n, key, kind, ms)| {
+        let mut job = if kind < 6 { timer(n, key, ms - 1) } else { message(n, key) };
+        match kind {
+            5 | 6 => job.due = at(5 * ms),
+            7 => job.origin = timer_origin(),
+            8 => job.terms.queue = "q".parse().ok(),
+            9 => job.terms.expires = Some(Due::After { ms }),
+            _ => {}
+        }
+        job
+    })
+}
+
+pub(super) fn some_plans(ids: u64) -> impl Strategy<Value = Vec<Plan>> {
+    let flags = [0.9, 0.8, 0.2, 0.1].map(weighted);
+    let effects = (
+        proptest::option::of(0_i64..4),
+        select(vec![0, 0, 0, 1, 9]),
+        proptest::option::weighted(0.3, some_mail(ids)),
+        proptest::option::weighted(0.3, 0..ids),
+    );
+    let plan = (flags, 0_usize..4, effects).prop_map(|(flags, followers, effects)| {
+        let ([may_claim, closes, is_rash, is_stale], (state, voids, sends, signals)) =
+            (flags, effects);
+        Plan { may_claim, followers, closes, is_rash, is_stale, state, voids, sends, signals }
+    });
+    proptest::collection::vec(plan, 1..=KEYS.len())
+}
+
+impl Plan {
+    /// Returns the turn that follows `opened`. Its new jobs take their ids from `free`.
+    fn turn(&self, read: &OpenTurn, opened: &Opened, free: &mut Vec<u64>) -> CloseTurn {
+        let key = &*read.key.key;
+        let mut turn = CloseTurn::new(actor(key), opened.state.version + i64::from(self.is_stale));
+        turn.state = self.state.filter(|it| *it != turn.known).map(version);
+        turn.voids = opened.timers.iter().copied().take(self.voids).collect();
+        let (leader, timer) = match &opened.next {
+            _ if self.is_rash => {
+                (None, opened.timers.first().copied().filter(|_| self.followers < 2))
+            }
+            Next::Held => (read.held, None),
+            Next::Message(job) => (Some(job.claim()), None),
+            Next::Timer { spec, .. } => (None, Some(spec.id)),
+            Next::Nothing | Next::Blocked => (None, None),
+        };
+        if let Some(timer) = timer {
+            turn.fires = free.pop().map(|n| (timer, unclaimed(fired(n, key), "a")));
+        } else if leader.is_none() || opened.is_complete && self.followers == 0 {
+            turn.calls.extend(free.pop().map(|n| (Arc::new(message(n, key)), answer(n))));
+            turn.unread = leader.is_none().then_some(opened.timers.len());
+        }
+        if let Some(claim) = leader {
+            turn.leader = Some((claim, answer(1)));
+            turn.followers = opened.followers.iter().map(|job| (job.id, answer(2))).collect();
+        }
+        let send = |job: JobSpec| Some(unclaimed(JobSpec { id: id(free.pop()?), ..job }, "b"));
+        turn.jobs.extend(self.sends.clone().and_then(send));
+        turn.signals.extend(self.signals.map(|n| signal(n, "a", 1)));
+        turn
+    }
+}
+
+/// Opens and closes turns on both stores, compares their responses, and returns the new claims.
+pub(super) async fn host(
+    [model, subject]: [&Subject; 2],
+    owner: &Owner,
+    plans: &[Plan],
+    ids: u64,
+) -> Vec<Claim> {
+    let held = async || {
+        let held = ask(&model.store, ClaimsOf { owner: owner.clone() }).await.unwrap();
+        held.running.iter().map(|it| it.claim).chain(held.unstarted).collect::<Vec<_>>()
+    };
+    let before = held().await;
+    let read = |(plan, key): (&Plan, &str)| OpenTurn {
+        key: actor(key),
+        known: plan.state.unwrap_or_default(),
+        held: before.first().copied(),
+        may_claim: plan.may_claim,
+        followers: plan.followers,
+        probe: plan.closes.then(|| message(0, key).into()),
+    };
+    let turns = plans.iter().zip(KEYS).map(read).collect();
+    let open = OpenTurns { owner: owner.clone(), accepts: handlers(), turns };
+    let opened = ask(&model.store, open.clone()).await;
+    assert_eq!(ask(&subject.store, open.clone()).await, opened, "to {open:?}");
+    let Ok(opened) = opened else { return Vec::new() };
+    let claims = held().await.into_iter().filter(|it| !before.contains(it)).collect();
+
+    let rows = ask(&model.store, Lookup { jobs: (0..ids).map(id).collect() }).await.unwrap();
+    let taken: Vec<JobId> = rows.iter().map(|row| row.id).collect();
+    let mut free: Vec<u64> = (0..ids).filter(|n| !taken.contains(&id(*n))).collect();
+    let (mut batch, mut requests) = (Vec::new(), Vec::new());
+    for ((plan, read), opened) in plans.iter().zip(&open.turns).zip(&opened) {
+        let turn = Arc::new(plan.turn(read, opened, &mut free));
+        // A store may interleave the turns of a request, which shows in the order of their new rows.
+        let is_contained = turn.jobs.is_empty() && turn.signals.is_empty() && turn.fires.is_none();
+        match plan.closes {
+            true if is_contained => batch.push(turn),
+            true => requests.push(vec![turn]),
+            false => {}
+        }
+    }
+    for turns in requests.into_iter().chain([batch]).filter(|turns| !turns.is_empty()) {
+        close_alike(model, subject, CloseTurns { owner: owner.clone(), turns }).await;
+    }
+    claims
+}
+
+async fn close_alike(model: &Subject, subject: &Subject, request: CloseTurns) {
+    let mut expected = ask(&model.store, request.clone()).await.unwrap();
+    let closed = ask(&subject.store, request.clone()).await.unwrap();
+    for pair in expected.iter_mut().zip(&closed) {
+        // A store may report more work although there is none.
+        if let (Closed::Done { has_more, .. }, Closed::Done { has_more: true, .. }) = pair {
+            *has_more = true;
+        }
+    }
+    assert_eq!(closed, expected, "to {request:?}");
+}
