@@ -344,7 +344,10 @@ fn dial_error(addr: SocketAddr, error: LinkError) -> DialError {
     match error {
         LinkError::Io(e) if e.kind() == io::ErrorKind::UnexpectedEof => DialError::Closed,
         LinkError::Io(e) => DialError::Unreachable(format!("{addr}: {e}")),
-        LinkError::ConnectTimeout => DialError::Unreachable(format!("{addr}: {error}")),
+        LinkError::ConnectTimeout
+        | LinkError::OldPeer
+        | LinkError::NoMember
+        | LinkError::NoService => DialError::Unreachable(format!("{addr}: {error}")),
         LinkError::ResponseTimeout | LinkError::WriteTimeout => DialError::TimedOut,
         LinkError::OverRate | LinkError::KeyDropped => DialError::Closed,
         LinkError::Stream(error) => error.into(),

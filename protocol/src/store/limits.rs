@@ -240,9 +240,6 @@ pub const CACHED_IDLE: Duration = Duration::from_secs(300);
 /// The delay of a message whose actor's state this node cannot read.
 pub const UNREADABLE_STATE_DELAY: Duration = Duration::from_secs(2);
 
-/// How often a node checks whether a singleton is free, which is also the pause before a restart.
-pub const SINGLETON_POLL_EVERY: Duration = Duration::from_millis(500);
-
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 
