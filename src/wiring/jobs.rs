@@ -101,6 +101,7 @@ impl Recipients {
             deque: deque_owner::Recipients {
                 store: deque_owner::StoreRecipients {
                     insert: w.given("DequeOwner", STORE, &store.insert),
+                    save_step: w.given("DequeOwner", STORE, &store.save_step),
                     claim: w.given("DequeOwner", STORE, &store.claim_and_report),
                     finish_and_claim: w.given("DequeOwner", STORE, &store.finish_and_claim),
                     route: w.given("DequeOwner", STORE, &store.route),
@@ -208,6 +209,9 @@ impl Jobs {
     ) -> (T, Running) {
         let Self { unstarted, recipients, machines, setup } = self;
         let (control, work) = (&arbiters.control, &arbiters.work);
+        let rules =
+            setup.handlers.iter().filter_map(|(name, it)| Some((name.clone(), it.chunk_rule()?)));
+        let dispatcher = machines.dispatcher.with_chunks(rules.collect());
         running.push(unstarted.deque.start(work, deaths, {
             let setup = deque_owner::Setup {
                 identity: w.reads("DequeOwner", &shared.identity),
@@ -218,7 +222,7 @@ impl Jobs {
                 max_attempts: setup.max_attempts,
                 notices: setup.notices,
             };
-            move |_| DequeOwner::new(machines.dispatcher, setup, recipients.deque)
+            move |_| DequeOwner::new(dispatcher, setup, recipients.deque)
         }));
         running.push(unstarted.collector.start(work, deaths, {
             let identity = w.reads("ResultCollector", &shared.identity);

@@ -31,7 +31,7 @@ use meshwork_protocol::transport::keyring::Keyring;
 use tokio::sync::{mpsc, watch};
 
 use crate::handler::enqueuer::Enqueuer;
-use crate::handler::steps::store::StepStore;
+use crate::handler::steps::store::{NodeFlows, StepStore};
 use crate::links::Links;
 use crate::wiring::jobs::{self, Jobs};
 use crate::wiring::membership::{self, Membership};
@@ -234,6 +234,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     };
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
+    let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
     let (stop_sender, stop) = watch::channel(None);
     let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);

@@ -16,6 +16,7 @@ mod generated;
 mod groups;
 mod handlers;
 mod limits;
+mod linear;
 mod node;
 #[cfg(target_os = "linux")]
 mod passes;

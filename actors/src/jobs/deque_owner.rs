@@ -6,6 +6,7 @@
 //! It receives:
 //!
 //! - enqueue requests from the application and from handlers (see `callers.rs`);
+//! - the [`SaveStep`] of a flow that starts children, which it plans and passes on to the store;
 //! - [`Reports`] from the executor;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] from the stealer;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
@@ -46,7 +47,9 @@ use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::{Inserted, StoreError, StoreResult, Unserved, UnservedHandler};
+use meshwork_protocol::store::{
+    Inserted, SaveStep, Saved, StoreError, StoreResult, Unserved, UnservedHandler,
+};
 use tokio::sync::oneshot;
 
 pub use self::requests::StoreRecipients;
@@ -67,7 +70,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
-use crate::store::messages::AskStore;
+use crate::store::messages::{AskStore, Call};
 use crate::store::notices::Notices;
 
 /// Replies to one enqueue request.
@@ -343,6 +346,27 @@ impl Handler<InsertAnswered> for DequeOwner {
                 }
             }
         }
+    }
+}
+
+impl Handler<Call<SaveStep>> for DequeOwner {
+    type Result = LocalBoxFuture<'static, StoreResult<Saved>>;
+
+    fn handle(&mut self, Call(mut step): Call<SaveStep>, ctx: &mut Self::Context) -> Self::Result {
+        self.refresh();
+        let now = self.driver.now();
+        let plans = self.driver.machine_mut().plan_children(now, unix_ms(), &mut step);
+        self.dispatch(ctx);
+        let (save, (caller, saved)) =
+            (self.recipients.store.save_step.call(step), oneshot::channel());
+        answer(ctx, async move {
+            let saved = save.await;
+            let outcomes = saved.as_ref().ok().and_then(|saved| saved.children(plans.len()));
+            // The attempt may have ended.
+            let _ = caller.send(saved);
+            Input::Inserted { plans, outcomes }
+        });
+        Box::pin(async move { saved.await.unwrap_or(Err(StoreError::Stopped)) })
     }
 }
 

@@ -6,6 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Shared};
+use meshwork_protocol::flow::polls::Polls;
 use meshwork_protocol::flow::{Journal, Origin};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::{Saved, StoreResult};
@@ -22,6 +23,8 @@ pub struct Steps {
     flow: OnceLock<Box<Mutex<FlowState>>>,
     /// The name of the handler's job type, which may differ from the job's, and the attempt's timeout.
     pub handler: OnceLock<(&'static str, Option<Duration>)>,
+    /// How JSON changes the handler's result, if it does.
+    pub lossy_result: OnceLock<serde_json::Error>,
 }
 
 /// A journal, and what is needed to drive it.
@@ -36,8 +39,10 @@ pub struct FlowState {
     pub writes: Vec<Write>,
     /// The write of the latest batch of notes.
     pub notes: Option<Write>,
-    /// The store's hints for the job, from its first wait on.
+    /// The store's hints for the job, from its first wait or child on.
     pub hints: Option<Arrivals>,
+    /// Which waits need no poll.
+    pub polls: Polls,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
     /// The end of an attempt that was suspended or stopped, whatever its handler still returns.
@@ -48,6 +53,12 @@ pub struct FlowState {
 }
 
 impl FlowState {
+    /// Notes that the source with this digest may be ready.
+    pub fn hint(&mut self, digest: u32) {
+        self.polls.hint(digest);
+        self.journal.branches.hint(digest);
+    }
+
     /// Returns the time by the journal's clock.
     pub fn now(&self) -> Instant {
         Instant::ZERO + self.began.elapsed()
@@ -75,6 +86,7 @@ impl Steps {
                 writes: Vec::new(),
                 notes: None,
                 hints: None,
+                polls: Polls::default(),
                 origin: Origin::Unknown,
                 verdict: None,
                 on_timeout: None,

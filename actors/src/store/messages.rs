@@ -13,11 +13,13 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
+use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::resume::ResumeFlow;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
@@ -134,12 +136,14 @@ store_handle! {
     save_step: SaveStep,
     steps: ReadSteps,
     flow: ReadFlow,
+    resume_flow: ResumeFlow,
     continue_flow: Continue,
     rewind: Rewind,
     read_turn: ReadTurn,
     commit_turn: CommitTurn,
     signal: PostSignal,
     mailbox: ReadMailbox,
+    kin: ReadKin,
     transfer: Transfer,
     retake: Retake,
     release: Release,

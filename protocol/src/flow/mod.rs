@@ -8,16 +8,19 @@
 //! - Before new work begins, everything that led to it is stored (`notes.rs`).
 //! - A failed attempt forgets the failures that caused it, and no others (`setbacks.rs`).
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
-//!   steps.
+//!   steps (`idle.rs`).
 //!
 //! The [mailbox](crate::store::mailbox) has the rules for signals, children and compensations, and
 //! [runs](crate::store::runs) those for continuing and rewinding.
 
 mod branches;
+pub mod cache;
 mod error;
+mod idle;
 mod journal;
 pub mod json;
 pub mod notes;
+pub mod polls;
 mod setbacks;
 #[cfg(test)]
 mod tests;
@@ -25,6 +28,7 @@ pub mod undecodable;
 
 pub use self::branches::{Branches, Next, Sight};
 pub use self::error::StepError;
+pub use self::idle::{Idle, Stay};
 pub use self::journal::failures::Blame;
 pub use self::journal::{Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
 pub use self::setbacks::Origin;

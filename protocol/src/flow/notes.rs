@@ -23,6 +23,13 @@ pub(super) fn is_notes(step: &StepRecord) -> bool {
     step.name.starts_with(PREFIX)
 }
 
+/// Returns `true` if storing this step may have deleted others.
+pub(super) fn may_forget(step: &StepRecord) -> bool {
+    let keeps_all = |notes: Vec<Note>| !notes.iter().any(|it| matches!(it, Note::Reopened { .. }));
+    is_notes(step)
+        && !serde_json::from_str(step.result.as_deref().unwrap_or("")).is_ok_and(keeps_all)
+}
+
 /// The error of a step, in its stored form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
@@ -210,8 +217,10 @@ pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
 /// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
 /// runs again.
 pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
-    let (position, _) = positioned(steps).into_iter().find(|(_, step)| *step.name == *name)?;
-    Some(steps[position].name.clone())
+    let (position, step) = positioned(steps).into_iter().find(|(_, step)| *step.name == *name)?;
+    // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
+    let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
+    Some(steps.get(position + usize::from(is_unfinished))?.name.clone())
 }
 
 fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord)> {

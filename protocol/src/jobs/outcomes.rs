@@ -7,7 +7,8 @@
 //! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
 //! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
 //! outcome always comes from the store. The first lookup of a new job is put off for a moment, because
-//! such a job has rarely finished, and often finishes here.
+//! such a job has rarely finished, and often finishes here. It is put off for longer while the awaited jobs
+//! do finish here.
 //!
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
@@ -127,6 +128,8 @@ pub struct Outcomes {
     to_look_up: LookupQueue,
     early: EarlyLookups,
     has_hints: bool,
+    /// Whether the last caller got its answer without a lookup.
+    ends_here: bool,
     /// The latest jobs that may have ended before anybody waited for them.
     unawaited: VecDeque<JobId>,
     looking: bool,
@@ -166,6 +169,7 @@ impl Outcomes {
             to_look_up: LookupQueue::default(),
             early: EarlyLookups::default(),
             has_hints: true,
+            ends_here: false,
             unawaited: VecDeque::new(),
             looking: false,
             late: HashSet::new(),
@@ -192,7 +196,7 @@ impl Outcomes {
                 self.late.insert(waiter);
             }
             if is_new && !self.unawaited.contains(&job) {
-                self.early.add_once(now, job);
+                self.early.add_once(now, job, self.ends_here);
                 return self.to_look_up.add_turn(job);
             }
             self.to_look_up.add(job);
@@ -222,7 +226,10 @@ impl Outcomes {
             }
         }
         match recorded {
-            Recorded::Succeeded(_) => self.succeeded(job, recorded),
+            Recorded::Succeeded(_) => {
+                self.ends_here |= self.waiting.contains_key(&job);
+                self.succeeded(job, recorded);
+            }
             // The job may have been retried since, and a caller may be waiting for the new outcome.
             _ => self.may_have_ended([job]),
         }
@@ -282,6 +289,7 @@ impl Outcomes {
 
     fn looked_up(&mut self, asked: Vec<JobId>, answer: StoreResult<Vec<JobRow>>) {
         self.looking = false;
+        let waiting_before = self.waiting_count;
         // Those that a failed look-up asked for are asked for again in their next turn.
         if let Ok(rows) = answer {
             let mut rows: HashMap<JobId, JobRow> =
@@ -295,6 +303,7 @@ impl Outcomes {
                 }
             }
         }
+        self.ends_here &= self.waiting_count == waiting_before;
         self.late.clear();
         self.look_up();
     }

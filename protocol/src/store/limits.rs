@@ -131,6 +131,17 @@ pub const RESIDENCY: Duration = Duration::from_millis(100);
 /// limit reaches even a busy flow.
 pub const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
 
+/// How long a resident flow waits for the hint of new children before it polls for them. This is less
+/// than [`RESIDENCY`], so that the wait is stored before the flow is suspended.
+pub const FIRST_POLL_DELAY: Duration = Duration::from_millis(80);
+
+/// The size of the steps that a node keeps of suspended flows. It holds two of the largest flows, or some
+/// hundred long ones.
+pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
+
+/// A node keeps no flow with fewer steps. Reading those costs little, and they would displace long ones.
+pub const CACHED_STEPS_MIN: usize = 8;
+
 /// The maximum number of flows that wait in a node's memory, for each of its slots.
 pub const RESIDENTS_PER_SLOT: usize = 8;
 
@@ -189,13 +200,19 @@ pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// The same for a job that blocks a serial key meanwhile. It is enough to visit a dozen nodes.
 pub const UNDECODABLE_SERIAL_PATIENCE: Duration = Duration::from_secs(10);
 
+/// The same for a signal from the time when another one, probably its correction, waits behind it.
+pub const UNDECODABLE_SIGNAL_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
+pub const CHECKED_ANCESTORS_MAX: usize = 16;
+
 /// The maximum number of jobs in one call of a batch handler, which is what one claim can bring.
 pub const CHUNK_JOBS_MAX: usize = CLAIM_MAX;
 
 /// The maximum size of the arguments in one chunk, or of the followers in one turn. This is one commit.
 pub const CHUNK_BYTES_MAX: usize = 4 << 20;
 
-/// The longest wait for a chunk to fill. Its jobs count as running meanwhile, and cannot be stolen.
+/// The longest wait for a chunk to fill. Its jobs are claimed meanwhile, and cannot be stolen.
 pub const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The number of jobs in a node's filling chunks at which the oldest is closed early. Each 16 KiB of

@@ -7,7 +7,8 @@
 //!   source that was ready [first](first_ready), or else stores the timeout. Nothing else reads a signal,
 //!   so a wait that the handler no longer reaches consumes none.
 //! - A snoozed job becomes due when a wait that its last attempt polled has a ready source. Stores
-//!   check this when an entry arrives and when the job snoozes, so no arrival is missed.
+//!   check this when an entry arrives and when the job snoozes, so no arrival is missed. A
+//!   [quiet](super::resume) wait needs no such poll.
 //! - A child's outcome is copied to its entry, so the child can be deleted at any time. Retrying the
 //!   child makes the entry pending again.
 //! - A signal that is unread when its job finishes is *undelivered*, and its repeat counts as new. If

@@ -34,6 +34,19 @@ pub struct NewJob {
     pub start: bool,
 }
 
+impl NewJob {
+    /// Returns `true` if `node` inserts the job as its own claim, and none of its options can delay it or
+    /// involve another job.
+    pub fn is_immediate(&self, node: &NodeId) -> bool {
+        let terms = &self.spec.terms;
+        self.claim
+            && self.affinity == *node
+            && self.spec.due == crate::job::Due::AtOnce
+            && terms.may_start_at_once()
+            && !(terms.is_exclusive() || terms.limit.is_some() || terms.inherits.any())
+    }
+}
+
 /// Inserts jobs, all or none. A job whose id exists is left as it is, and one whose
 /// [unique key](crate::job::Terms::unique) another has is not inserted: of two that race, or stand in one
 /// request, the first one is. One that is behind another of its [serial key](crate::job::Terms::serial) is
@@ -79,7 +92,8 @@ impl Request for Insert {
 }
 
 /// What an [`Insert`] did with one job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Inserted {
     /// It is in the store, nobody's (queued, scheduled, or cancelled for what it depends on).
     Unclaimed,
@@ -136,7 +150,7 @@ pub struct ClaimDue {
     /// The most jobs to claim; at most [`CLAIM_MAX`](super::limits::CLAIM_MAX) of them count.
     pub max: usize,
     /// Of the first jobs that it takes, this number is started as well, as after a [`Start`], but for those that
-    /// [may not](ClaimedJob::may_start_at_once). The answer says which.
+    /// [may not](AtLimit::may_start). The answer says which.
     pub start: usize,
     /// Whose jobs it leaves out.
     pub except: Arc<AtLimit>,

@@ -11,7 +11,7 @@ use super::steps::StepRecord;
 use crate::id::JobId;
 use crate::job::{Claim, JobState};
 
-/// Reads everything that an attempt needs to resume a flow.
+/// Reads the current run of a flow, with all its steps.
 #[derive(Clone, Debug)]
 pub struct ReadFlow {
     /// The job.

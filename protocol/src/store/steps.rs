@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::mailbox::{Source, Tie};
-use super::requests::{NewJob, Request};
+use super::requests::{Insert, Inserted, NewJob, Request};
 use super::rules::insert_units;
-use crate::id::JobId;
+use crate::id::{JobId, Owner};
 use crate::job::Claim;
 
 /// Stores a step of a running job. From then on, the job's claims have
@@ -30,6 +30,9 @@ pub struct SaveStep {
     pub jobs: Vec<NewJob>,
     /// What `jobs` are to the step's job.
     pub tie: Tie,
+    /// The node that [claims](NewJob::claim) children, as in an [`Insert`]. They stay unclaimed if it has no
+    /// lease, or the step [cannot claim](Self::may_claim). A store may also leave them unclaimed.
+    pub owner: Option<Owner>,
     /// Whether the running attempt counts as the job's first from now on.
     pub renews_attempts: bool,
     /// The version of the handler, which is stored as the flow's together with a new step.
@@ -43,7 +46,29 @@ impl SaveStep {
     /// Returns a request that only stores `value`.
     pub fn new(claim: Claim, name: &str, value: StepValue) -> Self {
         let (name, jobs, tie, forgets) = (name.into(), Vec::new(), Tie::default(), Vec::new());
-        Self { claim, name, value, jobs, tie, renews_attempts: false, version: None, forgets }
+        let (owner, version) = (None, None);
+        Self { claim, name, value, jobs, tie, owner, renews_attempts: false, version, forgets }
+    }
+
+    /// Returns `true` if the step has children, and none has a serial key. Whether such a child may pass
+    /// a [hold](super::unwinding) is known only after its insert.
+    pub fn may_claim(&self) -> bool {
+        let is_serial = |job: &NewJob| job.spec.terms.serial.is_some();
+        self.tie != Tie::Undo && !self.jobs.is_empty() && !self.jobs.iter().any(is_serial)
+    }
+
+    /// Returns the node that claims children if it has a lease.
+    pub fn claimant(&self) -> Option<&Owner> {
+        self.owner.as_ref().filter(|_| self.may_claim())
+    }
+
+    /// Returns the insert of the children, given the [claimant](Self::claimant) if that has a lease.
+    pub fn insert(&self, claimant: Option<&Owner>) -> Insert {
+        let unclaimed = |job: &NewJob| NewJob { claim: false, start: false, ..job.clone() };
+        match claimant {
+            Some(owner) => Insert { owner: owner.clone(), jobs: self.jobs.clone() },
+            None => Insert::by_store(self.jobs.iter().map(unclaimed).collect()),
+        }
     }
 
     /// Returns `true` if a cancelled job gets [`Saved::Cancelled`] for this step.
@@ -75,6 +100,8 @@ impl Request for SaveStep {
 pub enum Saved {
     /// The result or the sleep is stored.
     Stored,
+    /// This request has stored the step, and has claimed at least one child. Each child has an entry.
+    Claimed(Vec<Inserted>),
     /// The result or the sleep is stored, but the job has been cancelled and must begin no further step.
     Last,
     /// The wait is open, and times out in this many milliseconds.
@@ -87,6 +114,23 @@ pub enum Saved {
     Cancelled,
     /// Nothing was stored, because the job no longer runs under the claim.
     NotOwner,
+}
+
+impl Saved {
+    /// Returns the response for a stored step whose request has inserted these children.
+    pub fn of_children(children: Vec<Inserted>) -> Self {
+        let has_claims = children.iter().any(|child| child.claim().is_some());
+        if has_claims { Self::Claimed(children) } else { Self::Stored }
+    }
+
+    /// Returns the outcomes of the first `count` children, or `None` if the step was refused.
+    pub fn children(&self, count: usize) -> Option<Vec<Inserted>> {
+        match self {
+            Self::Claimed(children) => Some(children.iter().copied().take(count).collect()),
+            Self::Stored | Self::Last => Some(vec![Inserted::Unclaimed; count]),
+            _ => None,
+        }
+    }
 }
 
 /// The content of a new step.

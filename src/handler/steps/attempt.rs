@@ -6,12 +6,15 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, join_all};
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::runtime::guard::Guarded;
+use meshwork_actors::store::notices::Mailroom;
+use meshwork_protocol::flow::polls::Polls;
 use meshwork_protocol::flow::{Blame, Fault, Journal, Stop};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
 use meshwork_protocol::store::runs::{Continue, Continued};
 
+use super::kin::check_result;
 use super::state::{self, flow, now_ms, store_notes};
-use super::store::StepStore;
+use super::store::{NodeFlows, StepStore};
 use super::undecodable::pass_on;
 use crate::handler::not_begun::not_begun;
 use crate::handler::{JobContext, JobError};
@@ -29,7 +32,7 @@ pub(crate) fn layer(
             return end;
         }
         let run = Guarded::new(async { runner.run(cx.0.clone()).await });
-        let end = run.await.unwrap_or_else(AttemptEnd::Panicked);
+        let end = check_result(&cx, run.await.unwrap_or_else(AttemptEnd::Panicked)).await;
         if cx.0.steps.get().is_none() && !matches!(end, AttemptEnd::BadArguments(_)) {
             return end;
         }
@@ -39,13 +42,21 @@ pub(crate) fn layer(
 
 /// Reads the job's steps. Returns the end of the attempt if the handler must not run.
 async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
-    let stored = match StepStore::of_job(cx).ok()?.load(&cx.0.job).await {
-        Ok(stored) => stored,
+    let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
+    // A quiet wait is not polled, so it needs the hints from before the read on.
+    let hints = cx.0.extensions.get::<Mailroom>().map(|mailroom| mailroom.subscribe(cx.id()));
+    let known = match StepStore::of_job(cx).ok()?.load(job, node.as_deref()).await {
+        Ok(known) => known,
         Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
     };
-    let error =
-        cx.0.steps.get_or_init(|| Journal::new(stored, version)).journal.is_too_new(version)?;
-    Some(pass_on(cx, &error).await.unwrap_or_else(|| halt(error)))
+    let error = {
+        let polls = Polls::new(&known, job.spec.terms.serial.is_some());
+        let hints = hints.filter(|_| !known.quiet.is_empty());
+        let flow = &mut *cx.0.steps.get_or_init(|| Journal::new(known.flow, version));
+        (flow.polls, flow.hints) = (polls, hints);
+        flow.journal.is_too_new(version)?
+    };
+    Some(pass_on(cx, &[], &error).await.unwrap_or_else(|| halt(error)))
 }
 
 /// Completes the writes of an attempt whose handler has ended with `end`, and returns its real end.
@@ -96,7 +107,7 @@ async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> At
 /// Returns the end that replaces one with which the job would die of `error`.
 async fn died(cx: &JobContext, blame: Blame, error: String) -> Option<AttemptEnd> {
     if blame.fault == Some(Fault::Undecodable)
-        && let Some(end) = pass_on(cx, &error).await
+        && let Some(end) = pass_on(cx, &blame.malformed(), &error).await
     {
         return Some(end);
     }

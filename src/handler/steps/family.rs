@@ -12,8 +12,9 @@ use meshwork_protocol::store::mailbox::{Source, Tie};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::kin::check_compensation;
 use super::running::{reach, refusal};
-use super::state::flow;
+use super::state::{flow, subscribe};
 use crate::handler::{JobContext, JobError};
 
 /// The children that one step has started. Await them with [`JobContext::outcomes`].
@@ -162,6 +163,10 @@ impl JobContext {
             let jobs = self.tie(name, jobs.into_iter().take(CHILDREN_MAX + 1), tie);
             let jobs = jobs.map_err(|error| refusal(self, error))?;
             count(jobs.len())?;
+            if subscribe(self) {
+                let flow = &mut *flow(self);
+                flow.polls.starting(flow.now(), &Source::of_step(name, tie));
+            }
             step.save(Started { children: jobs.len(), run: parent.run }, jobs, tie).await?
         };
         let (source, parent) = (Source::of_step(name, tie), Parent { run, ..parent });
@@ -188,7 +193,8 @@ impl JobContext {
     ///
     /// # Errors
     /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may have
-    /// this job's serial key.
+    /// this job's serial key. The key of an unfinished ancestor is refused if this job, a job in between
+    /// or one of their compensations has another key, because that can deadlock.
     ///
     /// # Examples
     ///
@@ -210,6 +216,9 @@ impl JobContext {
             return step.replay(json).await;
         }
         let undo = self.tie(name, [undo], Tie::Undo).map_err(|error| refusal(self, error))?;
+        if let Some(error) = check_compensation(&step, &undo[0].spec).await? {
+            return Err(refusal(self, error));
+        }
         step.save((), undo, Tie::Undo).await
     }
 
@@ -234,10 +243,18 @@ impl JobContext {
             return step.replay(json).await;
         }
         let value = step.run(work).await?;
-        match self.tie(name, [undo(&value)], Tie::Undo) {
-            Ok(undo) => step.save(value, undo, Tie::Undo).await,
-            Err(error) => step.fault(Fault::Mistake, error).await,
+        let undo = match self.tie(name, [undo(&value)], Tie::Undo) {
+            Ok(undo) => undo,
+            Err(error) => return step.fault(Fault::Mistake, error).await,
+        };
+        // The work has had its effect, so its compensation is stored even if it is a mistake.
+        let spec = undo[0].spec.clone();
+        let value = step.store(value, undo, Tie::Undo).await?;
+        if let Some(error) = check_compensation(&step, &spec).await? {
+            return step.fault(Fault::Mistake, error).await;
         }
+        step.pass(None);
+        Ok(value)
     }
 
     /// Validates and places the jobs of a step.

@@ -13,7 +13,6 @@ use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::limits::WAIT_POLL_EVERY;
 use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
-use meshwork_protocol::time::Instant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,7 +30,7 @@ pub(super) struct Running<'a> {
     kind: Kind,
     /// Whether the step is polled as part of the handler's future, which is dropped when the attempt
     /// ends. Any other step, as in a spawned task, has to return an error then.
-    is_supervised: bool,
+    pub(super) is_supervised: bool,
     /// Whether the step has left a trace, but its work has not begun.
     is_announced: bool,
 }
@@ -49,8 +48,7 @@ pub(super) async fn reach<'a>(
     step.turn().await;
     let found = {
         let mut flow = flow(cx);
-        // The store's clock does not move while a test runs a handler.
-        let now = if state::is_under_test(cx) { Instant::ZERO } else { flow.now() };
+        let now = state::store_now(cx, &flow);
         flow.journal.take(now, name, kind)
     };
     step.found = match found {
@@ -231,13 +229,25 @@ impl<'a> Running<'a> {
     where
         T: Serialize + DeserializeOwned,
     {
+        self.store(value, jobs, tie).await.inspect(|_| self.pass(None))
+    }
+
+    /// Like [`save`](Self::save), but the caller has to [pass](Self::pass) the step.
+    pub(super) async fn store<T>(
+        &self,
+        value: T,
+        jobs: Vec<NewJob>,
+        tie: Tie,
+    ) -> Result<T, JobError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
         let (json, value) = match self.encode(&value) {
             Ok(encoded) => encoded,
             Err(error) => return self.fault(Fault::Mistake, error).await,
         };
         self.send(SaveStep { jobs, tie, ..self.request(StepValue::Result(json.clone())) }).await?;
         self.renew(json).await;
-        self.pass(None);
         Ok(value)
     }
 

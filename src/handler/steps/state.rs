@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use meshwork_actors::jobs::steps::{FlowState, Write};
-use meshwork_protocol::flow::{Fault, Journal, Stop};
-use meshwork_protocol::job::AttemptEnd;
+use meshwork_actors::store::notices::Mailroom;
+use meshwork_protocol::flow::{Journal, Stop};
 use meshwork_protocol::store::runs::StoredFlow;
 use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 
-use super::store::{StepStore, UnderTest};
+use super::store::{NodeFlows, StepStore, UnderTest, ask};
 use crate::handler::{JobContext, JobError};
 
 /// Locks the state of the attempt's steps. If the job has stored any, they were loaded beforehand.
@@ -35,31 +35,40 @@ pub(crate) fn verdict(cx: &JobContext) -> Option<JobError> {
 
 /// Returns the end that suspends a flow, if it is in a sleep or a wait.
 pub(super) fn suspension(cx: &JobContext, flow: &FlowState) -> Option<(String, Duration)> {
-    // The store's clock does not move while a test runs a handler.
-    let now = if is_under_test(cx) { Instant::ZERO } else { flow.now() };
-    flow.journal.suspension(now)
+    flow.journal.suspension(store_now(cx, flow))
+}
+
+/// Returns the journal's time by the store's clock, which does not move while a test runs a handler.
+pub(super) fn store_now(cx: &JobContext, flow: &FlowState) -> Instant {
+    if is_under_test(cx) { Instant::ZERO } else { flow.now() }
 }
 
 /// Ends an attempt for the reason that its journal has, and returns the error that stands for that.
 pub(super) fn stop(flow: &mut FlowState) -> JobError {
-    let snooze =
-        |reason: &str| AttemptEnd::Snoozed { reason: reason.into(), delay: Duration::ZERO };
-    let end = match flow.journal.stopped() {
-        Some(Stop::Fault(Fault::Store, error)) => return JobError::retry(error),
-        Some(Stop::Fault(_, error)) => return JobError::permanent(error),
-        Some(Stop::Deadline) => AttemptEnd::Permanent("the deadline of the flow has passed".into()),
-        Some(Stop::Cancelled) => AttemptEnd::Cancelled,
-        Some(Stop::Continue(_)) => AttemptEnd::Continued,
-        Some(Stop::Draining) | None => snooze("its node is shutting down"),
-    };
-    JobError::of_end(flow.verdict.insert(end)).expect("none of these is a success")
+    let stop = flow.journal.stopped().unwrap_or(&Stop::Draining);
+    let end = stop.end();
+    let error = JobError::of_end(&end).expect("no stop is a success");
+    if !matches!(stop, Stop::Fault(..)) {
+        flow.verdict = Some(end);
+    }
+    error
+}
+
+/// Subscribes to the store's hints for the job. Returns `false` if the store sends none.
+pub(super) fn subscribe(cx: &JobContext) -> bool {
+    let Some(mailroom) = cx.0.extensions.get::<Mailroom>() else { return false };
+    flow(cx).hints.get_or_insert_with(|| mailroom.subscribe(cx.id()));
+    true
 }
 
 /// Prepares a write that the attempt completes even if the handler drops its step.
 pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> Write {
     let store = cx.0.extensions.get::<StepStore>().expect("the first step has checked it");
     let attempt = cx.0.job.attempt;
-    let write = async move { store.save(attempt, step).await }.boxed().shared();
+    let write = match cx.0.extensions.get::<NodeFlows>().filter(|_| step.may_claim()) {
+        Some(node) => async move { ask(&node.deque, step).await }.boxed().shared(),
+        None => async move { store.save(attempt, step).await }.boxed().shared(),
+    };
     flow.writes.retain(|earlier| earlier.peek().is_none());
     flow.writes.push(write.clone());
     write

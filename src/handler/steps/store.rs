@@ -6,9 +6,10 @@ use actix::Recipient;
 use meshwork_actors::request::signal::SignalError;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::{AskStore, Call, StoreHandle};
+use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::job::ClaimedJob;
 use meshwork_protocol::store::mailbox::PostSignal;
-use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
+use meshwork_protocol::store::runs::{Continue, Continued, StoredFlow};
 use meshwork_protocol::store::{
     Request, SaveStep, Saved, StepRecord, StepValue, StoreError, StoreResult,
 };
@@ -24,6 +25,19 @@ pub(crate) enum StepStore {
     Node(Box<StoreHandle>),
     /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
     Test(Mutex<StoredFlow>),
+}
+
+/// What the flows of a running node share, to spare the store work.
+pub(crate) struct NodeFlows {
+    /// `DequeOwner`, which makes a step claim its children.
+    pub(super) deque: Recipient<Call<SaveStep>>,
+    cache: Mutex<FlowCache>,
+}
+
+impl NodeFlows {
+    pub(crate) fn new(deque: Recipient<Call<SaveStep>>) -> Self {
+        Self { deque, cache: Mutex::default() }
+    }
 }
 
 /// Marks the attempts of a `TestMesh` or a test context.
@@ -54,13 +68,28 @@ impl StepStore {
     }
 
     /// Returns what earlier attempts have stored.
-    pub(super) async fn load(&self, job: &ClaimedJob) -> StoreResult<StoredFlow> {
+    pub(super) async fn load(
+        &self,
+        job: &ClaimedJob,
+        node: Option<&NodeFlows>,
+    ) -> StoreResult<KnownFlow> {
+        let mut known = KnownFlow::default();
         match self {
             Self::Node(store) if job.has_steps => {
-                ask(&store.flow, ReadFlow { job: job.spec.id }).await
+                known = node.map_or(known, |node| lock(&node.cache).take(job));
+                loop {
+                    let changes = ask(&store.resume_flow, known.request(job.spec.id)).await?;
+                    if known.update(job.token, changes) {
+                        break;
+                    }
+                }
+                if let Some(node) = node {
+                    lock(&node.cache).keep(job, &known);
+                }
             }
-            _ => Ok(self.preset().unwrap_or_default()),
+            _ => known.flow = self.preset().unwrap_or_default(),
         }
+        Ok(known)
     }
 
     /// Stores a step. A test context drops its jobs.
@@ -96,8 +125,8 @@ impl StepStore {
     }
 }
 
-fn lock(flow: &Mutex<StoredFlow>) -> MutexGuard<'_, StoredFlow> {
-    flow.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn no_mailbox() -> StoreError {
@@ -131,8 +160,8 @@ mod tests {
         let closed = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         closed.close().await;
         let (store, cx) = (StepStore::of(&closed), crate::testing::context().build());
-        assert_eq!(store.load(&cx.0.job).await, Ok(StoredFlow::default()));
+        assert_eq!(store.load(&cx.0.job, None).await, Ok(KnownFlow::default()));
         let resumed = ClaimedJob { has_steps: true, ..ClaimedJob::clone(&cx.0.job) };
-        assert_eq!(store.load(&resumed).await, Err(StoreError::Stopped));
+        assert_eq!(store.load(&resumed, None).await, Err(StoreError::Stopped));
     }
 }

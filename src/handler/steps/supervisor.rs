@@ -11,13 +11,14 @@ use std::time::Duration;
 use actix_rt::time::timeout;
 use futures_util::future::maybe_done;
 use meshwork_actors::jobs::messages::Slots;
-use meshwork_protocol::flow::{Next, Sight, Stop};
-use meshwork_protocol::job::AttemptEnd;
+use meshwork_actors::runtime::throttle::Throttle;
+use meshwork_protocol::flow::{Idle, Next, Sight, Stay, Stop};
 use meshwork_protocol::store::limits::{HIDDEN_GRACE, RESIDENCY};
+use meshwork_protocol::time::Instant;
 
 use super::bell::Bell;
 use super::scope::Scope;
-use super::state::{self, flow, is_under_test, suspension, verdict};
+use super::state::{self, flow, is_under_test, store_now, verdict};
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError, polling};
 
@@ -156,47 +157,59 @@ impl Supervisor<'_> {
         if self.settle().await? != Next::Idle || flow(cx).journal.branches.moves() != moves {
             return Some(());
         }
-        let mut patience = {
-            let flow = flow(cx);
-            flow.journal.branches.patience(flow.now(), sight, cx.0.steps.limit())
+        let (idle, mut stay) = {
+            let (flow, is_stopping) = (flow(cx), cx.is_cancelled() || cx.is_shutting_down());
+            let (limit, has_hints) = (cx.0.steps.limit(), flow.hints.is_some());
+            let idle = Idle { sight, limit, is_stopping, has_hints };
+            (idle, flow.journal.branches.stay(flow.now(), idle))
         };
-        if sight == Sight::Hidden && is_under_test(cx) {
-            patience = patience.saturating_sub(HIDDEN_GRACE - RESIDENCY);
+        if let Some(stay) = stay.as_mut().filter(|_| sight == Sight::Hidden && is_under_test(cx)) {
+            stay.patience = stay.patience.saturating_sub(HIDDEN_GRACE - RESIDENCY);
         }
-        let is_stopping = cx.is_cancelled() || cx.is_shutting_down();
-        let goes_on = !is_stopping && !patience.is_zero() && self.linger(sight, patience).await;
-        if !goes_on {
-            self.suspend(sight, is_stopping);
+        let goes_on = match stay.filter(|it| !it.patience.is_zero()) {
+            Some(stay) => self.linger(stay).await,
+            None => self.poll_postponed(),
+        };
+        if goes_on {
+            return Some(());
         }
-        goes_on.then_some(())
+        self.suspend(idle);
+        None
     }
 
     /// Waits for an event, if possible without a slot. Returns `true` if the handler can be polled.
-    async fn linger(&self, sight: Sight, patience: Duration) -> bool {
-        let claim = self.cx.0.job.claim();
-        match self.slots(sight) {
-            Some(slots) if slots.release(claim).await => {
-                // A hidden branch would lose its progress, so it waits for as long as it takes.
-                let limit = if sight == Sight::Clear { RESIDENCY } else { Duration::MAX };
-                self.wait(Some(patience), false).await
-                    && timeout(limit, slots.acquire(claim)).await == Ok(true)
+    async fn linger(&self, stay: Stay) -> bool {
+        let (claim, event) = (self.cx.0.job.claim(), self.wait(Some(stay.patience), stay.polls));
+        match self.slots().zip(stay.slot_patience) {
+            Some((slots, limit)) if slots.release(claim).await => {
+                event.await && timeout(limit, slots.acquire(claim)).await == Ok(true)
             }
-            _ => sight != Sight::Clear && self.wait(Some(patience), sight == Sight::Foreign).await,
+            _ => (stay.may_keep_slot && event.await) || self.poll_postponed(),
         }
     }
 
-    /// Returns the executor, if the flow should wait without a slot.
-    fn slots(&self, sight: Sight) -> Option<Arc<Slots>> {
+    /// Rouses the waits that have put off their first poll. Returns `true` if the handler has to be polled.
+    fn poll_postponed(&self) -> bool {
+        let roused = {
+            let flow = &mut *flow(self.cx);
+            let (now, hints) = (flow.now(), flow.polls.take_postponed());
+            if hints.is_empty() {
+                return false;
+            }
+            hints.into_iter().for_each(|digest| flow.hint(digest));
+            flow.journal.branches.rouse(now, false)
+        };
+        self.wake(&roused);
+        !roused.is_empty()
+    }
+
+    /// Returns the executor, if the flow can wait without a slot.
+    fn slots(&self) -> Option<Arc<Slots>> {
         #[cfg(feature = "postgres")]
         if self.cx.transaction().is_some() {
             return None;
         }
-        let is_useful = match sight {
-            Sight::Clear => flow(self.cx).hints.is_some(),
-            Sight::Hidden => true,
-            Sight::Foreign => false,
-        };
-        self.cx.0.extensions.get().filter(|_| is_useful)
+        self.cx.0.extensions.get()
     }
 
     /// Waits until the handler is woken or a sleep or wait is roused. Returns `false` after `limit`.
@@ -209,7 +222,7 @@ impl Supervisor<'_> {
             let roused = {
                 let flow = &mut *flow(self.cx);
                 while let Some(digest) = flow.hints.as_mut().and_then(|it| it.take(task)) {
-                    flow.journal.branches.hint(digest);
+                    flow.hint(digest);
                 }
                 let now = flow.now();
                 flow.journal.branches.rouse(now, polls)
@@ -225,25 +238,12 @@ impl Supervisor<'_> {
         timeout(first, event).await.is_ok() || limit != Some(first)
     }
 
-    fn suspend(&self, sight: Sight, is_stopping: bool) {
+    fn suspend(&self, idle: Idle) {
         let flow = &mut *flow(self.cx);
-        let (mut reason, mut delay) = suspension(self.cx, flow).unwrap_or_default();
-        let is_cut_short = is_stopping
-            || flow.journal.branches.is_out_of_time(flow.now(), self.cx.0.steps.limit());
-        if !flow.journal.branches.is_idle() || (is_cut_short && sight != Sight::Clear) {
-            // A branch could go on, but not in this attempt.
-            (reason, delay) = ("waiting for a slot".into(), Duration::ZERO);
-        } else if sight == Sight::Hidden {
-            reason += "; anything that its join awaited outside a step was dropped";
-        } else if sight == Sight::Foreign {
-            reason += "; a branch that awaited something outside a step was dropped";
-            tracing::warn!(
-                runbook = "docs/RUNBOOK.md#dropped-branch",
-                "a flow was suspended while one of its branches awaited something outside a step; \
-                 that branch begins again when the flow resumes",
-            );
-        }
-        flow.verdict = Some(AttemptEnd::Snoozed { reason, delay });
+        let (end, dropped) =
+            flow.journal.branches.suspend(flow.now(), store_now(self.cx, flow), idle);
+        flow.verdict = Some(end);
+        warn_of(dropped);
     }
 }
 
@@ -251,13 +251,31 @@ impl Supervisor<'_> {
 impl Drop for Supervisor<'_> {
     fn drop(&mut self) {
         let flow = &mut *flow(self.cx);
-        if flow.verdict.is_none()
-            && flow.journal.branches.outlasts_timeout()
-            && let Some((reason, delay)) = suspension(self.cx, flow)
-            && let Some(limit) = self.cx.0.steps.limit()
-        {
-            // A branch is unfinished, and must not have to wait for the end of a long sleep.
-            flow.on_timeout = Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) });
+        if let (None, Some(limit)) = (&flow.verdict, self.cx.0.steps.limit()) {
+            flow.on_timeout = flow.journal.branches.on_timeout(store_now(self.cx, flow), limit);
         }
+    }
+}
+
+fn warn_of(dropped: Sight) {
+    // Most such joins hide nothing, and must not flood the log.
+    thread_local!(static HIDDEN: (Throttle, std::time::Instant) = (Throttle::default(), std::time::Instant::now()));
+
+    if dropped == Sight::Foreign {
+        tracing::warn!(
+            runbook = "docs/RUNBOOK.md#dropped-branch",
+            "a flow was suspended while one of its branches awaited something outside a step; \
+             that branch begins again when the flow resumes",
+        );
+    } else if dropped == Sight::Hidden
+        && let Some(suppressed) =
+            HIDDEN.with(|(it, since)| it.admit(Instant::ZERO + since.elapsed()))
+    {
+        tracing::warn!(
+            runbook = "docs/RUNBOOK.md#dropped-branch",
+            suppressed,
+            "a flow was suspended in a join that hides its branches; any that awaited something \
+             outside a step begins again when the flow resumes",
+        );
     }
 }

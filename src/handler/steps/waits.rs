@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
-use meshwork_actors::store::notices::Mailroom;
 use meshwork_protocol::flow::{Fault, Kind};
 use meshwork_protocol::id::SignalName;
 use meshwork_protocol::store::limits::WAIT_SNOOZE;
@@ -19,12 +18,13 @@ use serde_json::value::RawValue;
 use super::family::{Child, Children};
 use super::running::{Running, reach, refusal};
 use super::scope::Scope;
-use super::state::flow;
+use super::state::{flow, store_now, subscribe};
 use super::store::StepStore;
 use crate::handler::{JobContext, JobError};
 use crate::outcome::Outcome;
 
 type Choice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + 'a>;
+type SendChoice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + Send + 'a>;
 
 /// A source that a wait lists, and the function that checks whether its values decode.
 #[derive(Clone)]
@@ -109,6 +109,64 @@ impl<T> fmt::Debug for FirstOf<'_, T> {
     }
 }
 
+/// A [`FirstOf`] whose functions are `Send`, for [`JobContext::first_of_send`].
+#[must_use = "pass it to JobContext::first_of_send"]
+pub struct SendFirstOf<'a, T> {
+    choices: Vec<(Event, SendChoice<'a, T>)>,
+    timeout: Option<(Duration, T)>,
+}
+
+impl<'a, T> SendFirstOf<'a, T> {
+    /// Creates an empty list of events.
+    pub fn new() -> Self {
+        Self { choices: Vec::new(), timeout: None }
+    }
+
+    /// Adds the arrival of a signal.
+    pub fn signal<S: Signal>(mut self, then: impl FnOnce(S) -> T + Send + 'a) -> Self {
+        self.choices.push((Event::signal::<S>(), Box::new(|it| signal(it).map(then))));
+        self
+    }
+
+    /// Adds the end of a child.
+    pub fn outcome<J: Job>(
+        mut self,
+        child: &Child<J>,
+        then: impl FnOnce(Outcome<J::Output>) -> T + Send + 'a,
+    ) -> Self {
+        let choice = |values: &[&RawValue]| outcome(only(values)?).map(then);
+        self.choices.push((Event::outcomes(&child.0), Box::new(choice)));
+        self
+    }
+
+    /// Adds the end of the last of `children`, of which there must be at least one.
+    pub fn outcomes<J: Job>(
+        mut self,
+        children: &Children<J>,
+        then: impl FnOnce(Vec<Outcome<J::Output>>) -> T + Send + 'a,
+    ) -> Self {
+        self.choices.push((Event::outcomes(children), Box::new(|it| outcomes(it).map(then))));
+        self
+    }
+
+    /// Ends the wait with `value` if no event has happened within `limit`. By default there is no limit.
+    pub fn timeout(self, limit: Duration, value: T) -> Self {
+        Self { timeout: Some((limit, value)), ..self }
+    }
+}
+
+impl<T> Default for SendFirstOf<'_, T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<T> fmt::Debug for SendFirstOf<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.choices.iter().flat_map(|(event, _)| &event.source)).finish()
+    }
+}
+
 fn only<'a>(values: &[&'a RawValue]) -> Result<&'a RawValue, String> {
     if let [value] = values { Ok(value) } else { Err("expected one value".into()) }
 }
@@ -138,6 +196,17 @@ fn winner<'a>(events: &[Event], answer: &'a str) -> Result<Winner<'a>, String> {
 
 const NO_TIMEOUT: &str = "it timed out, but now has no timeout";
 
+fn choose<T>(
+    winner: Winner<'_>,
+    mut choices: Vec<impl FnOnce(&[&RawValue]) -> Result<T, String>>,
+    on_timeout: Option<T>,
+) -> Result<T, String> {
+    match winner {
+        Some((nth, values)) => choices.swap_remove(nth)(&values),
+        None => Ok(on_timeout.ok_or(NO_TIMEOUT)?),
+    }
+}
+
 /// Polls a wait until it has an answer. Usually the handler is dropped between two polls.
 async fn poll(
     step: &Running<'_>,
@@ -145,9 +214,18 @@ async fn poll(
     limit: Option<Duration>,
 ) -> Result<Arc<str>, JobError> {
     let (cx, timeout_ms) = (step.cx, limit.map(|limit| micros(limit).div_ceil(1_000)));
-    if let Some(mailroom) = cx.0.extensions.get::<Mailroom>() {
-        flow(cx).hints.get_or_insert_with(|| mailroom.subscribe(cx.id()));
+    subscribe(cx);
+    let delay = {
+        let flow = &mut *flow(cx);
+        let now = store_now(cx, flow);
+        flow.polls.delay(now, step.name, sources, limit.is_some())
+    };
+    // Only the supervisor passes hints on.
+    if step.is_supervised && !delay.is_zero() {
+        flow(cx).journal.branches.poll(step.name, sources);
+        step.pause(delay).await?;
     }
+    flow(cx).polls.polling(step.name);
     loop {
         flow(cx).journal.branches.poll(step.name, sources);
         let room = flow(cx).journal.room();
@@ -241,6 +319,8 @@ impl JobContext {
     /// finish first. The deadline is stored once, and later attempts get the same winner. The losers
     /// are not affected: their signals stay unread, and their children keep running.
     ///
+    /// For a future that is `Send`, use [`first_of_send`](Self::first_of_send).
+    ///
     /// # Errors
     /// Returns a permanent error in an at-most-once or debounced job, in a [race](Self::race), and if
     /// the winner is a signal that does not decode. If that error ends the job, a retry waits for the next
@@ -272,12 +352,33 @@ impl JobContext {
     /// ```
     pub async fn first_of<T>(&self, name: &str, events: FirstOf<'_, T>) -> Result<T, JobError> {
         let (limit, on_timeout) = events.timeout.unzip();
-        let (events, mut choices): (Vec<_>, Vec<_>) = events.choices.into_iter().unzip();
-        let read = |winner: Winner<'_>| match winner {
-            Some((nth, values)) => choices.swap_remove(nth)(&values),
-            None => Ok(on_timeout.ok_or(NO_TIMEOUT)?),
-        };
-        self.wait(name, &events, limit, read).await
+        let (events, choices): (Vec<_>, _) = events.choices.into_iter().unzip();
+        self.wait(name, &events, limit, |winner| choose(winner, choices, on_timeout)).await
+    }
+
+    /// Like [`first_of`](Self::first_of), but the future is `Send` if `T` is. Both store the same step.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as `first_of`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::{SendFirstOf, Signal, prelude::*};
+    /// fn decide<Yes: Signal, No: Signal>(
+    ///     cx: &JobContext,
+    /// ) -> impl Future<Output = Result<bool, JobError>> + Send {
+    ///     cx.first_of_send("decision", SendFirstOf::new().signal(|_: Yes| true).signal(|_: No| false))
+    /// }
+    /// ```
+    pub async fn first_of_send<T>(
+        &self,
+        name: &str,
+        events: SendFirstOf<'_, T>,
+    ) -> Result<T, JobError> {
+        let (limit, on_timeout) = events.timeout.unzip();
+        let (events, choices): (Vec<_>, _) = events.choices.into_iter().unzip();
+        self.wait(name, &events, limit, |winner| choose(winner, choices, on_timeout)).await
     }
 
     /// Waits for the first of `events`, and returns what `read` makes of the answer.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
 use meshwork_actors::store::postgres::PostgresOptions;
+use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::job::{
     ClaimedJob, Disposition, Due, JobSpec, JobState, Prerequisite, Terms,
 };
@@ -469,4 +470,40 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
         SERVER.ask(&database, "NOTIFY meshwork, 'b 4 0 1'");
     }
     panic!("every claim took a job of the other node");
+}
+
+#[actix::test]
+async fn rows_read_grow_linearly_with_the_width_of_a_suspended_flow() {
+    let mut rows = Vec::new();
+    for width in [25, 100] {
+        let t = Subject::postgres().await;
+        let (store, mut known) = (&t.store, KnownFlow::default());
+        let [a] = register(store, ["a"]).await;
+        insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
+        let (mut held, children) = (claim(1, 1), 2..2 + width);
+        for n in children.clone() {
+            tie(store, held, mailbox::Tie::Attached, n).await;
+            poll(store, held, &format!("w{n}"), &format!("children {n}")).await;
+        }
+        begin(store, &a, 100).await;
+        for n in children {
+            snooze(store, held).await;
+            finish(store, vec![succeeded(n, 1)]).await;
+            held = begin(store, &a, 1).await[0];
+            assert!(known.update(held.token, ask(store, known.request(id(1))).await.unwrap()));
+            for step in known
+                .flow
+                .steps
+                .iter()
+                .filter(|it| it.result.is_none() && !known.quiet.contains(&it.name))
+            {
+                poll(store, held, &step.name, &step.awaits[0]).await;
+            }
+        }
+        let touched = "
+            SELECT sum(seq_tup_read + idx_tup_fetch + n_tup_upd)::bigint FROM pg_stat_user_tables
+            WHERE relname IN ('steps', 'mail')";
+        rows.push(counted(&t, touched).await);
+    }
+    assert!(rows[1] <= rows[0] * 9 / 2, "{rows:?}");
 }

@@ -147,6 +147,22 @@ async fn the_node_of_a_running_flow_is_notified_of_each_ready_source() {
 }
 
 #[actix::test]
+async fn the_result_of_a_child_brings_the_hint_for_a_parent_on_its_node() {
+    let (store, mut notices) = open_for_node(&SERVER.url(&database(&SERVER)), "a").await;
+    let a = running(&store, [spec(1)]).await;
+    for n in 2..5 {
+        tie(&store, claim(1, 1), Tie::Attached, n).await;
+    }
+    run(&store, &a).await;
+    finish(&store, vec![succeeded(2, 1)]).await;
+    finish(&store, vec![succeeded(3, 1), succeeded(4, 1)]).await;
+    let ready = std::iter::from_fn(|| futures_util::FutureExt::now_or_never(notices.next())?);
+    let mail: Vec<_> = ready.filter(|it| matches!(it, Notice::Mail { .. })).collect();
+    let notice = |n| Notice::Mail { job: id(1), source: Source(format!("children {n}")).digest() };
+    assert_eq!(mail, [2, 3, 4].map(notice));
+}
+
+#[actix::test]
 async fn concurrent_signals_start_one_job_and_wait_for_an_open_transaction_with_its_key() {
     for (ending, has_won) in [("COMMIT", true), ("ROLLBACK", false)] {
         let t = Subject::postgres().await;
@@ -485,4 +501,42 @@ async fn families_are_undone_in_order_beside_retries_cancellations_and_deletions
         SELECT flow FROM meshwork.holds UNION ALL SELECT flow FROM meshwork.undo_waits
         UNION ALL SELECT job FROM meshwork.undoers UNION ALL SELECT id FROM meshwork.job_states WHERE finished_ms IS NULL";
     assert_eq!(SERVER.ask(&t.database(), left), "");
+}
+
+#[actix::test]
+async fn an_action_on_a_single_job_waits_for_its_lock() {
+    let t = Subject::postgres().await;
+    let (store, other, jobs) = (&t.store, client(&t).await, || vec![id(1)]);
+    running(store, [spec(1)]).await;
+    snooze(store, claim(1, 1)).await;
+    let unlock = async || {
+        let blocked = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+        while other.execute(blocked, &[]).await.unwrap() == 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        other.batch_execute("COMMIT").await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    macro_rules! ask_while_locked {
+        ($request:expr) => {{
+            other.batch_execute(&lock(1)).await.unwrap();
+            tokio::select! { answer = ask(store, $request) => answer.unwrap(), () = unlock() => return }
+        }};
+    }
+    assert_eq!(ask_while_locked!(RunNow { jobs: jobs(), only_halted: false }), jobs());
+    ask_while_locked!(CancelUnstarted { jobs: jobs() });
+    assert_eq!(ask_while_locked!(Delete { jobs: jobs() }), jobs());
+}
+
+#[actix::test]
+async fn a_child_finds_its_parent_and_their_serial_keys() {
+    let t = Subject::postgres().await;
+    running(&t.store, [serial(1, "k")]).await;
+    let jobs = vec![unclaimed(serial(9, "undo"), "a")];
+    ask(&t.store, SaveStep { jobs, tie: Tie::Undo, ..step(claim(1, 1), "9") }).await.unwrap();
+    tie(&t.store, claim(1, 1), Tie::Detached, 2).await;
+    let read = async |n| ask(&t.store, kin::ReadKin { job: id(n) }).await.unwrap();
+    assert_eq!(read(2).await, kin::Kin { parent: Some(id(1)), ..Default::default() });
+    let key = Some((spec(1).tenant.to_string(), "k".into()));
+    assert_eq!(read(1).await, kin::Kin { parent: None, key, undo_keys: vec!["undo".into()] });
 }

@@ -67,6 +67,42 @@ async fn repeated_exchange_is_answered_like_the_first() {
 }
 
 #[actix::test]
+async fn solo_calls_are_repeated_and_unreported_children_are_released() {
+    for loss in [Loss::Request, Loss::Reply] {
+        let proxy = Proxy::start(SERVER.port()).await;
+        let store = open(&proxy.url(&database(&SERVER))).await;
+        let [a] = register(&store, ["a"]).await;
+        let (job, started) =
+            (|n| NewJob { start: true, ..claimed(n, &a) }, Inserted::Started(FencingToken(1)));
+        proxy.lose("digest", loss);
+        assert_eq!(insert(&store, &a, vec![job(1)]).await, [started]);
+        let step = |name: &str| SaveStep::new(claim(1, 1), name, StepValue::Result("0".into()));
+        proxy.lose("marker", loss);
+        assert_eq!(ask(&store, step("marker")).await, Ok(Saved::Stored));
+        proxy.lose("marker", loss);
+        assert_eq!(ask(&store, signal(1, "marker", 7)).await, Ok(mailbox::Posted::Stored(id(1))));
+        for (name, is_answered) in [("first", true), ("second", false)] {
+            proxy.lose("marker", loss);
+            let saved = super::flows::poll(&store, claim(1, 1), name, "signal marker").await;
+            assert_eq!(matches!(saved, Saved::Answered(_)), is_answered, "{loss:?}");
+        }
+        for (name, children) in [("one", &[2][..]), ("two", &[3, 4])] {
+            let (jobs, owner) = (children.iter().copied().map(job).collect(), Some(a.clone()));
+            proxy.lose("digest", loss);
+            let saved = ask(&store, SaveStep { jobs, owner, ..step(name) }).await.unwrap();
+            let expected = match loss {
+                Loss::Request => (Saved::Claimed(vec![started; children.len()]), vec![]),
+                _ => (Saved::Stored, children.iter().map(|n| (id(*n), 3, 1)).collect()),
+            };
+            assert_eq!((saved, brief(&claim_due(&store, &a, 9).await)), expected);
+        }
+        proxy.lose("marker", loss);
+        let disposition = Disposition::Succeeded(r#""marker""#.into());
+        assert_eq!(finish(&store, vec![Ended { claim: claim(1, 1), disposition }]).await, [true]);
+    }
+}
+
+#[actix::test]
 async fn repeated_registration_is_not_taken_for_another_process() {
     let proxy = Proxy::start(SERVER.port()).await;
     let store = open(&proxy.url(&database(&SERVER))).await;

@@ -11,7 +11,8 @@ use meshwork_protocol::jobs::deque::Input;
 use meshwork_protocol::jobs::executor::Completions;
 use meshwork_protocol::store::affinity::{ClaimAndReport, FinishAndClaim, Route};
 use meshwork_protocol::store::{
-    ClaimDue, HandlersOf, Insert, NextDue, Release, Retake, StoreError, StoreResult, Unserved,
+    ClaimDue, HandlersOf, Insert, NextDue, Release, Retake, SaveStep, StoreError, StoreResult,
+    Unserved,
 };
 
 use crate::jobs::messages::{Finished, RequestFailed};
@@ -24,6 +25,8 @@ use crate::store::messages::{AskStore, Call};
 pub struct StoreRecipients {
     /// Inserts accepted jobs.
     pub insert: Recipient<Call<Insert>>,
+    /// Stores the steps that start children.
+    pub save_step: Recipient<Call<SaveStep>>,
     /// Claims due jobs.
     pub claim: Recipient<Call<ClaimAndReport>>,
     /// Records completions and claims their successors.

@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) doubts: Vec<(NodeId, RangeInclusive<i64>)>,
     /// Whether a turn has advanced a serial key since the last claim.
     pub(super) has_advanced: bool,
+    /// Whether the last exchange has found mesh-wide limits.
+    pub(super) is_limited: bool,
     /// Set if the store serves a node.
     pub(super) listener: Option<Listener>,
     /// The stamp of the next registration. It stays the same until one is confirmed, so that an
@@ -53,6 +55,7 @@ impl Database {
         let last_stamp = fastrand::i64(0..1 << 62);
         let state = State {
             has_advanced: false,
+            is_limited: false,
             history: History::default(),
             era: 0,
             memory: None,

@@ -19,6 +19,7 @@ mod affinity;
 mod blocked;
 mod bulk;
 mod census;
+mod children;
 mod connect;
 mod database;
 mod ended;
@@ -26,6 +27,7 @@ mod exchange;
 mod history;
 mod insert;
 mod insert_batch;
+mod kin;
 mod leases;
 mod link;
 mod listings;
@@ -49,6 +51,7 @@ mod schema;
 mod server;
 mod session;
 mod signals;
+mod solo;
 mod step;
 mod task;
 mod transactions;
@@ -72,6 +75,7 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
+use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
@@ -79,6 +83,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::resume::ResumeFlow;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
@@ -266,7 +271,7 @@ macro_rules! posted {
 }
 
 // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-posted!(ReadSteps, ReadFlow, SaveStep, Continue, ReadTurn, CommitTurn);
+posted!(ReadSteps, ReadFlow, ResumeFlow, SaveStep, Continue, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
@@ -283,7 +288,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;

@@ -45,15 +45,17 @@ impl Listener {
     }
 }
 
+/// Parses `JOB SOURCE`.
+pub(super) fn mail(text: &str) -> Option<Notice> {
+    let (job, source) = text.split_once(' ')?;
+    Some(Notice::Mail { job: job.parse().ok()?, source: Source(source.into()).digest() })
+}
+
 /// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, or `OWNER mail JOB SOURCE`.
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
-    if let Some(mail) = rest.strip_prefix("mail ") {
-        let (job, source) = mail.split_once(' ').filter(|_| affinity == me.as_str())?;
-        return Some(Notice::Mail {
-            job: job.parse().ok()?,
-            source: Source(source.into()).digest(),
-        });
+    if let Some(text) = rest.strip_prefix("mail ") {
+        return mail(text).filter(|_| affinity == me.as_str());
     }
     let mut words = rest.split(' ');
     let (priority, due_in_ms) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);

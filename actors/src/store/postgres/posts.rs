@@ -1,9 +1,11 @@
 //! Sends concurrent steps, signals and turns in one round trip.
 
+use std::borrow::Cow;
 use std::convert::identity;
 use std::time::Duration;
 
 use meshwork_protocol::store::mailbox::{PostSignal, Source, Tie};
+use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, StoredFlow};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn, State, StateKey};
 use meshwork_protocol::store::{
@@ -13,11 +15,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use super::children::Claimant;
+use super::database::Database;
 use super::exchange::{AddedJobs, to_json};
 use super::link::Link;
 use super::requests::Pending;
 use super::rows::{Whole, millis, number, saturated, uuid};
 use super::session::{Access, Session, Tries};
+use super::solo::Solo;
 use super::step::step;
 
 pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
@@ -37,6 +42,8 @@ pub(super) struct Post {
     /// Limits how many large responses share a round trip.
     response_units: usize,
     json: String,
+    claimant: Option<Claimant>,
+    solo: Option<Box<Solo>>,
     pub(super) answer: Box<dyn FnOnce(StoreResult<String>) + Send>,
 }
 
@@ -79,7 +86,16 @@ impl Post {
             call: POST,
             response_units: 0,
             json,
+            claimant: None,
+            solo: None,
             answer: Box::new(move |reply| asked.answer(reply.and_then(read))),
+        }
+    }
+
+    fn request(&mut self, database: &Database) -> Cow<'_, str> {
+        match &mut self.claimant {
+            Some(claimant) => claimant.sign(database, &self.json).into(),
+            None => self.json.as_str().into(),
         }
     }
 
@@ -91,7 +107,7 @@ impl Post {
 
 impl From<Pending<SaveStep>> for Post {
     fn from(asked: Pending<SaveStep>) -> Self {
-        let SaveStep { claim, name, value, jobs, tie, renews_attempts, version, forgets } =
+        let SaveStep { claim, name, value, jobs, tie, renews_attempts, version, forgets, owner: _ } =
             &asked.request;
         let (awaits, room) = match value {
             StepValue::Wait { sources, room, .. } => (Some(Source::join(sources)), Some(*room)),
@@ -113,14 +129,15 @@ impl From<Pending<SaveStep>> for Post {
             tie,
             jobs: tie.map(|tie| AddedJobs::new(jobs, tie != Tie::Undo)),
         };
-        let is_simple = room.is_none()
-            && tie.is_none()
-            && !renews_attempts
+        let is_ordinary = !renews_attempts
             && forgets.is_empty()
             && version.is_none()
             && !name.starts_with(char::is_control);
-        let call = if is_simple { POST_STEPS } else { POST };
-        Self { call, ..Self::new(to_json(&row), asked, identity) }
+        let call = if is_ordinary && room.is_none() && tie.is_none() { POST_STEPS } else { POST };
+        let solo =
+            (is_ordinary && jobs.len() <= 1).then(|| Box::new(Solo::Step(asked.request.clone())));
+        let claimant = Claimant::of(&asked.request);
+        Self { call, claimant, solo, ..Self::new(to_json(&row), asked, identity) }
     }
 }
 
@@ -143,19 +160,30 @@ impl From<Pending<ReadSteps>> for Post {
     }
 }
 
+/// The result of `meshwork.read_flow`.
+type FlowRow = (u32, u32, u32, bool, bool, Vec<StoredStep>, bool, u64, Vec<String>);
+
+fn changes(row: Option<FlowRow>) -> FlowChanges {
+    let Some(row) = row else { return FlowChanges::default() };
+    let (run, fresh_run, version, has_compensations, is_cancelled, steps, ..) = row;
+    let (.., is_partial, now_ms, quiet) = row;
+    let steps = records(steps);
+    let flow = StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, steps };
+    FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
+}
+
 impl From<Pending<ReadFlow>> for Post {
     fn from(asked: Pending<ReadFlow>) -> Self {
-        type Row = (u32, u32, u32, bool, bool, Vec<StoredStep>);
+        let json = serde_json::json!({ "flow": asked.request.job }).to_string();
+        Self { response_units: STEPS_UNITS, ..Self::new(json, asked, |row| changes(row).flow) }
+    }
+}
 
-        let json = serde_json::json!({ "flow": asked.request.job });
-        let post = Self::new(json.to_string(), asked, |row: Option<Row>| {
-            let flow = |(run, fresh_run, version, has_compensations, is_cancelled, steps): Row| {
-                let steps = records(steps);
-                StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, steps }
-            };
-            row.map(flow).unwrap_or_default()
-        });
-        Self { response_units: STEPS_UNITS, ..post }
+impl From<Pending<ResumeFlow>> for Post {
+    fn from(asked: Pending<ResumeFlow>) -> Self {
+        let (run, since) = asked.request.known.map(|(run, token)| (run, number(token.0))).unzip();
+        let json = serde_json::json!({ "flow": asked.request.job, "run": run, "since": since });
+        Self { response_units: STEPS_UNITS, ..Self::new(json.to_string(), asked, changes) }
     }
 }
 
@@ -171,7 +199,8 @@ impl From<Pending<Continue>> for Post {
 
 impl From<Pending<PostSignal>> for Post {
     fn from(asked: Pending<PostSignal>) -> Self {
-        Self::new(to_json(&asked.request), asked, identity)
+        let solo = Some(Box::new(Solo::Signal(asked.request.clone())));
+        Self { solo, ..Self::new(to_json(&asked.request), asked, identity) }
     }
 }
 
@@ -234,17 +263,32 @@ pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wai
     let (turns, others) = posts.into_iter().partition(|post| are_apart && is_turn(post));
     let mut batches: Vec<Vec<Post>> = vec![others, turns];
     let lock_ms = i32::try_from(millis(lock_wait)).unwrap_or(i32::MAX);
-    while let Some(batch) = batches.pop() {
-        let Some(first) = batch.first() else { continue };
-        let requests: Vec<&str> = batch.iter().map(|post| &*post.json).collect();
+    while let Some(mut batch) = batches.pop() {
+        let requests: Vec<_> =
+            batch.iter_mut().map(|post| post.request(&session.database)).collect();
         let requests = format!("[{}]", requests.join(","));
+        let Some(first) = batch.first() else { continue };
         let sql = if batch.iter().all(|post| post.call == first.call) { first.call } else { POST };
-        let call = async |link: &Link, _| {
+        let call = async |link: &Link, is_repeat: bool| {
+            if let Some(solo) = first.solo.as_ref().filter(|_| batch.len() == 1 && !is_repeat)
+                && let Some(call) = solo.call(&link.database, lock_ms, first.claimant.as_ref())
+                && let Some(reply) = link.call(call).await?.try_get::<_, Option<String>>(0)?
+            {
+                return Ok(vec![Some(reply)]);
+            }
             let epoch = link.database.epoch();
             let call = step!(sql, epoch, lock_ms, &*requests);
             Ok(link.call(call).await?.try_get::<_, Vec<Option<String>>>(0)?)
         };
-        match session.run(&mut Tries::new(Access::Idempotent, session.deadline()), call).await {
+        let mut tries = Tries::new(Access::Idempotent, session.deadline());
+        let replies = session.run(&mut tries, call).await;
+        for (nth, post) in batch.iter().enumerate() {
+            if let Some(claimant) = post.claimant.as_ref().filter(|_| tries.is_in_doubt) {
+                let reply = replies.as_ref().ok().and_then(|all| all.get(nth)?.as_deref());
+                claimant.doubt(&session.database, reply);
+            }
+        }
+        match replies {
             Ok(replies) => {
                 session.database.state().has_advanced |= replies.len() > batch.len();
                 let mut declined = Vec::new();

@@ -24,7 +24,8 @@ const RUN_NOW: &str = sql!("
     RETURNING seq, priority, state = 0 AND has_steps");
 /// Ends the sleeps that have the earliest future deadline.
 const WAKE: &str = "
-    UPDATE meshwork_steps SET wake_ms = ?2 WHERE job = ?1 AND awaits IS NULL AND wake_ms = (
+    UPDATE meshwork_steps SET wake_ms = ?2, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
+    WHERE job = ?1 AND awaits IS NULL AND wake_ms = (
         SELECT min(wake_ms) FROM meshwork_steps WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2
     )";
 const UNSTARTED: &str = "

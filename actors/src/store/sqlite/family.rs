@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobSpec;
 use meshwork_protocol::store::mailbox::{Parting, Source, Tie, chain, outcome_json};
-use meshwork_protocol::store::{Insert, NewJob, SaveStep};
+use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{name, number};
@@ -64,9 +64,14 @@ const TAKE_COMPENSATIONS: &str = "
     WHERE job = ?1 AND source GLOB 'undo *' AND ready_ms IS NULL RETURNING seq, payload";
 
 /// Adds the jobs of a new step to the mailbox of `parent`, and inserts them if they are children.
-pub(super) fn tie_jobs(tx: &Tx<'_>, parent: i64, step: &SaveStep) -> rusqlite::Result<()> {
+pub(super) fn tie_jobs(
+    tx: &Tx<'_>,
+    parent: i64,
+    step: &SaveStep,
+) -> rusqlite::Result<Vec<Inserted>> {
+    let mut children = Vec::new();
     if step.tie != Tie::Undo {
-        insert(tx, step.jobs.clone())?;
+        children = insert_children(tx, step)?;
         if is_undoer(tx, parent)? {
             step.jobs.iter().try_for_each(|job| admit_undoer(tx, job.spec.id))?;
         }
@@ -83,7 +88,20 @@ pub(super) fn tie_jobs(tx: &Tx<'_>, parent: i64, step: &SaveStep) -> rusqlite::R
         let entry = (parent, &source, id.to_string(), id.as_bytes(), is_attached, at_ms, payload);
         tx.connection.prepare_cached(TIE)?.execute(entry)?;
     }
-    Ok(())
+    Ok(children)
+}
+
+fn insert_children(tx: &Tx<'_>, step: &SaveStep) -> rusqlite::Result<Vec<Inserted>> {
+    let claimant = match step.claimant() {
+        Some(owner) => tx.live(owner)?.map(|_| owner),
+        None => None,
+    };
+    let children = infallible(step.insert(claimant).execute(tx)?)?;
+    let unclaimed = step.jobs.iter().zip(&children).filter(|(_, it)| it.claim().is_none());
+    if let Some(priority) = unclaimed.map(|(job, _)| job.spec.priority).max() {
+        tx.wake_nodes(priority)?;
+    }
+    Ok(children)
 }
 
 /// Inserts jobs for the store itself, and notifies the nodes.

@@ -36,6 +36,9 @@ pub(super) const OPEN_WAITS: &str = "
     SELECT w.awaits, w.wake_ms, s.priority
     FROM job_states s CROSS JOIN meshwork_steps w INDEXED BY meshwork_open_waits ON w.job = s.seq
     WHERE s.seq = ?1 AND s.state = 0 AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL";
+const ROUSE: &str = "
+    UPDATE meshwork_steps INDEXED BY meshwork_quiet_waits SET is_quiet = NULL, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
+    WHERE job = ?1 AND is_quiet AND instr(char(10) || awaits || char(10), char(10) || ?2 || char(10))";
 const WAKE: &str = "UPDATE job_states SET due_ms = ?2 WHERE seq = ?1";
 const LIST: &str = "
     SELECT m.source, m.id, m.at_ms, m.ready_ms IS NULL OR m.source GLOB 'signal *' AND NOT m.is_read,
@@ -90,6 +93,7 @@ pub(super) fn arrived(tx: &Tx<'_>, job: i64, source: &Source) -> rusqlite::Resul
     if source.is_adopted() || answer_to(tx, job, &source.0, None)?.is_none() {
         return Ok(());
     }
+    tx.connection.prepare_cached(ROUSE)?.execute((job, &source.0))?;
     let running = tx.connection.prepare_cached(RUNNING)?.query_row([job], |row| row.get(0));
     let Some(id) = running.optional()? else { return wake(tx, job, Some(source)) };
     tx.mail_arrived(JobId::from_bytes(id), source.digest());

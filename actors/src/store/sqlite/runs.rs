@@ -5,8 +5,9 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
 use meshwork_protocol::store::mailbox::{Arrival, Source, Tie};
 use meshwork_protocol::store::replay::Refusal;
+use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
-use meshwork_protocol::store::{CheckReplay, ReadSteps, Replay};
+use meshwork_protocol::store::{CheckReplay, Replay};
 use rusqlite::OptionalExtension;
 
 use super::columns::{number, unsigned};
@@ -14,6 +15,7 @@ use super::database::Tx;
 use super::ends::{expire, rows_may_have_ended};
 use super::operation::{Operation, Precedence, Reply, infallible};
 use super::reads::state;
+use super::steps::record;
 use super::unwinding::{Family, is_busy, member, members};
 
 const FLOW: &str = sql!("
@@ -29,6 +31,10 @@ const RESTART: &str = sql!("
         token = token + ?3, attempts = 0, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
         expires_ms = NULL
     WHERE seq = ?1");
+const CHANGED_STEPS: &str = "
+    SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0), awaits, is_quiet IS 1
+    FROM meshwork_steps INDEXED BY meshwork_changed_steps WHERE job = ?1 AND coalesce(token, 0) >= ?3 ORDER BY seq";
+const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE job = ?1 AND is_quiet";
 const SET_ARGUMENTS: &str = "UPDATE jobs SET arguments = ?2 WHERE seq = ?1";
 const NEXT_RUN: &str = "UPDATE job_states SET run = coalesce(run, 1) + 1 WHERE seq = ?1";
 const START_AFRESH: [&str; 4] = [
@@ -91,8 +97,26 @@ impl Operation for ReadFlow {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let stored = read(tx, self.job)?.map(|flow| flow.stored).unwrap_or_default();
-        Ok(ReadSteps::all(self.job).execute(tx)?.map(|steps| StoredFlow { steps, ..stored }))
+        Ok(ResumeFlow { job: self.job, known: None }.execute(tx)?.map(|changes| changes.flow))
+    }
+}
+
+impl Operation for ResumeFlow {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let Some(Flow { seq, stored: mut flow, .. }) = read(tx, self.job)? else {
+            return Ok(Ok(FlowChanges::default()));
+        };
+        let (since, now_ms, mut quiet) = (self.since(flow.run), tx.now.steady_ms, Vec::new());
+        let mut read = tx.connection.prepare_cached(CHANGED_STEPS)?;
+        let mut rows = read.query((seq, number(now_ms), number(since.unwrap_or_default().0)))?;
+        while let Some(row) = rows.next()? {
+            let step = record(row)?;
+            quiet.extend(row.get::<_, bool>(6)?.then(|| step.name.clone()));
+            flow.steps.push(step);
+        }
+        Ok(Ok(FlowChanges { flow, is_partial: since.is_some(), now_ms, quiet }))
     }
 }
 
@@ -153,6 +177,7 @@ impl Operation for Rewind {
             tx.connection.prepare_cached(RESTART)?.execute(restart)?;
         }
         tx.connection.prepare_cached(NEXT_RUN)?.execute([flow.seq])?;
+        tx.connection.prepare_cached(END_QUIET)?.execute([flow.seq])?;
         discard(tx, flow.seq, first)?;
         tx.wake_nodes(flow.priority)?;
         Ok(Ok(Rewound::Done))

@@ -21,11 +21,13 @@ const MARK: &str = "
     UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version) WHERE seq = ?1";
 const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2";
 const SAVE: &str = "
-    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 const POLL: &str = "
-    UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = ?4
+    UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = iif(result IS NULL, ?4, token),
+        is_quiet = result IS NULL AND (is_quiet OR token <> ?4)
     WHERE job = ?1 AND name = ?2 RETURNING seq, result, wake_ms";
-const ANSWER: &str = "UPDATE meshwork_steps SET result = ?2, received = ?3, awaits = NULL, wake_ms = NULL WHERE seq = ?1";
+const ANSWER: &str = "UPDATE meshwork_steps SET result = ?2, received = ?3, awaits = NULL, wake_ms = NULL, is_quiet = NULL WHERE seq = ?1";
+const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE seq = ?1";
 const READ: &str = "
     SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0), awaits FROM meshwork_steps
     WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND (?3 IS NULL OR name = ?3) ORDER BY seq";
@@ -56,28 +58,37 @@ impl Operation for SaveStep {
         if is_serial && self.takes_hold() {
             holds::take(tx, job, self.claim.job)?;
         }
-        if is_new && !self.jobs.is_empty() {
-            tie_jobs(tx, job, self)?;
-        }
+        let has_new_jobs = is_new && !self.jobs.is_empty();
+        let children = if has_new_jobs { tie_jobs(tx, job, self)? } else { Vec::new() };
         if is_new {
             for name in &self.forgets {
                 tx.connection.prepare_cached(FORGET)?.execute((job, name))?;
             }
             let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
             let (at_ms, result) = (number(tx.now.unix_ms), self.value.result());
-            let step = (job, &self.name, attempt, at_ms, wake_ms, result);
+            let step =
+                (job, &self.name, attempt, at_ms, wake_ms, result, number(self.claim.token.0));
             tx.connection.prepare_cached(SAVE)?.execute(step)?;
         }
         let version = self.version.filter(|_| is_new);
         if !has_steps || self.renews_attempts || version.is_some() {
             tx.connection.prepare_cached(MARK)?.execute((job, self.renews_attempts, version))?;
         }
-        if is_cancelled { Ok(Ok(Saved::Last)) } else { poll(tx, job, self).map(Ok) }
+        Ok(Ok(match &self.value {
+            StepValue::Wait { sources, room, .. } => poll(tx, job, self, sources, *room)?,
+            _ if is_cancelled => Saved::Last,
+            _ => Saved::of_children(children),
+        }))
     }
 }
 
-fn poll(tx: &Tx<'_>, job: i64, step: &SaveStep) -> rusqlite::Result<Saved> {
-    let StepValue::Wait { sources, room, .. } = &step.value else { return Ok(Saved::Stored) };
+fn poll(
+    tx: &Tx<'_>,
+    job: i64,
+    step: &SaveStep,
+    sources: &[Source],
+    room: usize,
+) -> rusqlite::Result<Saved> {
     let sources = Source::join(sources);
     let wait = (job, &step.name, &sources, number(step.claim.token.0));
     let (seq, result, deadline_ms): (i64, Option<Arc<str>>, Option<i64>) =
@@ -87,11 +98,14 @@ fn poll(tx: &Tx<'_>, job: i64, step: &SaveStep) -> rusqlite::Result<Saved> {
     }
     let left_ms = deadline_ms.map(|ms| ms.unsigned_abs().saturating_sub(tx.now.steady_ms));
     let result = match answer_to(tx, job, &sources, deadline_ms)? {
-        Some(source) => take(tx, job, &source, *room)?,
+        Some(source) => take(tx, job, &source, room)?,
         None if left_ms == Some(0) => Some((TIMED_OUT.into(), None)),
         None => return Ok(Saved::Waiting(left_ms)),
     };
-    let Some((result, received)) = result else { return Ok(Saved::TooLarge) };
+    let Some((result, received)) = result else {
+        tx.connection.prepare_cached(END_QUIET)?.execute([seq])?;
+        return Ok(Saved::TooLarge);
+    };
     tx.connection.prepare_cached(ANSWER)?.execute((seq, &result, received))?;
     Ok(Saved::Answered(result))
 }
@@ -107,7 +121,7 @@ impl Operation for ReadSteps {
     }
 }
 
-fn record(row: &Row<'_>) -> rusqlite::Result<StepRecord> {
+pub(super) fn record(row: &Row<'_>) -> rusqlite::Result<StepRecord> {
     let wakes_in_ms = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs);
     let step =
         StepRecord::new(row.get(0)?, row.get(1)?, unsigned(row, 2)?, row.get(3)?, wakes_in_ms);

@@ -11,6 +11,10 @@ ALTER TABLE job_states ADD COLUMN undone INTEGER;
 -- The seq of the entry whose signal a wait has received.
 ALTER TABLE meshwork_steps ADD COLUMN received INTEGER;
 CREATE INDEX meshwork_open_waits ON meshwork_steps (job, token) WHERE awaits IS NOT NULL;
+-- Whether an open wait is quiet. From now on every step has a `token`, under which it was last changed.
+ALTER TABLE meshwork_steps ADD COLUMN is_quiet INTEGER;
+CREATE INDEX meshwork_quiet_waits ON meshwork_steps (job, awaits) WHERE is_quiet;
+CREATE INDEX meshwork_changed_steps ON meshwork_steps (job, coalesce(token, 0));
 CREATE INDEX meshwork_signal_ids ON meshwork_mail (job, id, source) WHERE source GLOB 'signal *';
 CREATE INDEX meshwork_unread_signals ON meshwork_mail (job) WHERE source GLOB 'signal *' AND is_read = 0;
 

@@ -11,6 +11,9 @@ use crate::id::JobId;
 use crate::limits::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
 use crate::time::{Instant, micros};
 
+/// A lookup at every tick would cost a busy node a few per cent of its share of the database.
+const UNLIKELY_TICKS: u32 = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct EarlyLookups {
     /// The jobs to look up at each time, each with the delay before that lookup.
@@ -22,9 +25,10 @@ impl EarlyLookups {
         self.schedule(now, job, EARLY_LOOKUP_TICK);
     }
 
-    /// Schedules a single lookup, at the next tick.
-    pub(super) fn add_once(&mut self, now: Instant, job: JobId) {
-        self.due.entry(last_tick(now + EARLY_LOOKUP_TICK)).or_default().push((job, OUTCOME_POLL));
+    /// Schedules a single lookup, at the next tick. Its ticks are further apart if it `is_unlikely` to help.
+    pub(super) fn add_once(&mut self, now: Instant, job: JobId, is_unlikely: bool) {
+        let tick = EARLY_LOOKUP_TICK * if is_unlikely { UNLIKELY_TICKS } else { 1 };
+        self.due.entry(last_tick(now + tick, tick)).or_default().push((job, OUTCOME_POLL));
     }
 
     /// Returns the jobs to look up now, and schedules their next lookups.
@@ -46,12 +50,12 @@ impl EarlyLookups {
     }
 
     fn schedule(&mut self, now: Instant, job: JobId, delay: Duration) {
-        self.due.entry(last_tick(now + delay)).or_default().push((job, delay));
+        self.due.entry(last_tick(now + delay, EARLY_LOOKUP_TICK)).or_default().push((job, delay));
     }
 }
 
-fn last_tick(at: Instant) -> Instant {
-    Instant::from_micros(at.as_micros() - at.as_micros() % micros(EARLY_LOOKUP_TICK))
+fn last_tick(at: Instant, tick: Duration) -> Instant {
+    Instant::from_micros(at.as_micros() - at.as_micros() % micros(tick))
 }
 
 #[cfg(test)]

@@ -290,3 +290,19 @@ fn a_new_job_is_looked_up_only_after_a_hint_or_a_moment() {
     assert_eq!(effects(&mut outcomes), [look_up(&[2])]);
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(0) + OUTCOME_POLL));
 }
+
+#[test]
+fn new_jobs_are_looked_up_later_while_awaited_jobs_end_here() {
+    let mut outcomes = outcomes();
+    let new = |n| Input::AwaitNew { waiter: WaiterId(n), job: id(n) };
+    outcomes.handle(at_ms(1), new(1));
+    outcomes.handle(at_ms(2), ended(1, "me"));
+    outcomes.handle(at_ms(3), new(2));
+    outcomes.handle_timeout(at_ms(199));
+    assert_eq!(effects(&mut outcomes), [outcome(1)]);
+    outcomes.handle_timeout(at_ms(200));
+    outcomes.handle(at_ms(201), looked_up(&[2], Ok(vec![row(2, Some(recorded()))])));
+    assert_eq!(effects(&mut outcomes), [look_up(&[2]), outcome(2)]);
+    outcomes.handle(at_ms(202), new(3));
+    assert_eq!(outcomes.poll_timeout(), Some(at_ms(225)));
+}

@@ -21,7 +21,7 @@ impl JobTable {
         let priority = self.change_if(job, is_early, |row| {
             row.due = now.after(0);
             if row.state == JobState::Scheduled {
-                row.steps.end_next_sleeps(now);
+                row.steps.end_next_sleeps(now, row.token);
             }
             row.spec.priority
         });

@@ -4,8 +4,9 @@ use super::letters::{Content, Letter};
 use super::{Apply, JobTable, Row};
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::kin::{Kin, ReadKin};
 use crate::store::mailbox::{Parting, Source, Tie, outcome_json};
-use crate::store::requests::{Insert, NewJob};
+use crate::store::requests::{Inserted, NewJob};
 use crate::store::steps::SaveStep;
 
 impl JobTable {
@@ -15,7 +16,7 @@ impl JobTable {
         now: StoreTime,
         seq: u64,
         step: &SaveStep,
-    ) -> StoreResult<()> {
+    ) -> StoreResult<Vec<Inserted>> {
         let source = Source::of_step(&step.name, step.tie);
         let letter = |content| {
             let (source, at_ms) = (source.clone(), now.unix_ms);
@@ -26,20 +27,21 @@ impl JobTable {
                 self.drop_same_compensation(seq, &source, job);
                 self.mail(seq).push(letter(Content::Undo(job.clone())));
             }
-            return Ok(());
+            return Ok(Vec::new());
         }
-        self.apply(now, &Insert::by_store(step.jobs.clone()))?;
-        for id in step.jobs.iter().map(|job| job.spec.id) {
+        let insert = step.insert(step.claimant().filter(|owner| self.check_live(owner).is_ok()));
+        let inserted = self.apply(now, &insert)?;
+        for (id, outcome) in step.jobs.iter().map(|job| job.spec.id).zip(&inserted) {
             let Some(&child) = self.seqs.get(&id) else { continue };
             let content = Content::Child { id, seq: child, is_attached: step.tie == Tie::Attached };
             let nth = self.mail(seq).push(letter(content));
             self.change(child, |child| child.parent = Some((seq, nth)));
-            self.nudge_for(Some(child));
+            self.nudge_for(outcome.claim().is_none().then_some(child));
             if self.unwindings.is_undoer(seq) {
                 self.admit_undoer(now, &id);
             }
         }
-        Ok(())
+        Ok(inserted)
     }
 
     /// Drops the copy of a compensation that its step had registered before a rewind.
@@ -141,5 +143,20 @@ impl JobTable {
             }
         }
         self.advance(now, job);
+    }
+}
+
+impl Apply<ReadKin> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadKin) -> StoreResult<Kin> {
+        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
+            return Ok(Kin::default());
+        };
+        let key = row.serial_key().filter(|_| !row.state.is_final());
+        let undo_keys = row.mail.registered().filter_map(|(_, it)| it.spec.terms.serial.as_deref());
+        Ok(Kin {
+            parent: self.entry_of(row).map(|(parent, ..)| self.rows[&parent].spec.id),
+            key: key.map(|(tenant, key)| (tenant.to_string(), key.to_string())),
+            undo_keys: undo_keys.map(Into::into).collect(),
+        })
     }
 }

@@ -45,6 +45,10 @@ impl JobTable {
         if row.state == JobState::Running && self.mail_notices.len() < MAIL_NOTICES_MAX {
             self.mail_notices.push((row.spec.id, source.digest()));
         }
+        if let Some(row) = self.rows.get_mut(&seq) {
+            let token = row.token;
+            row.steps.rouse(source, token);
+        }
         self.wake(now, seq, Some(source));
     }
 

@@ -12,9 +12,9 @@ use crate::store::error::StoreResult;
 use crate::store::limits::UNREAD_SIGNALS_MAX;
 use crate::store::mailbox::Arrival;
 use crate::store::replay::{CheckReplay, Refusal, Replay};
+use crate::store::resume::{FlowChanges, ResumeFlow};
 use crate::store::rules::Charges;
 use crate::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
-use crate::store::steps::ReadSteps;
 
 impl Row {
     /// Makes an unfinished job due, without the traces of its attempts.
@@ -58,16 +58,27 @@ impl JobTable {
 
 impl Apply<ReadFlow> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadFlow) -> StoreResult<StoredFlow> {
-        let steps = self.apply(now, &ReadSteps::all(m.job))?;
-        let row = self.seqs.get(&m.job).map(|seq| &self.rows[seq]);
-        Ok(row.map_or_else(StoredFlow::default, |row| StoredFlow {
+        Ok(self.apply(now, &ResumeFlow { job: m.job, known: None })?.flow)
+    }
+}
+
+impl Apply<ResumeFlow> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ResumeFlow) -> StoreResult<FlowChanges> {
+        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
+            return Ok(FlowChanges::default());
+        };
+        let since = m.since(row.run);
+        let steps = row.steps.iter().filter(|step| Some(step.token) >= since);
+        let flow = StoredFlow {
             run: row.run,
             fresh_run: row.fresh_run,
             version: row.version,
             has_compensations: row.mail.registered().next().is_some(),
             is_cancelled: row.is_cancelled && row.state == JobState::Running,
-            steps,
-        }))
+            steps: steps.clone().map(|step| step.record(now)).collect(),
+        };
+        let quiet = steps.filter(|step| step.is_quiet).map(|step| step.name.clone()).collect();
+        Ok(FlowChanges { flow, is_partial: since.is_some(), now_ms: now.steady_ms, quiet })
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::id::FencingToken;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::mailbox::Source;
+use crate::store::steps::StepRecord;
 
 #[derive(Clone, Debug)]
 pub(super) struct StoredStep {
@@ -15,11 +16,22 @@ pub(super) struct StoredStep {
     pub(super) result: Option<Arc<str>>,
     /// The deadline of a sleep or an open wait.
     pub(super) wakes: Option<DueTime>,
-    /// The sources of an open wait, and the token under which it was last polled.
+    /// The sources of an open wait.
     pub(super) awaits: Vec<Source>,
+    /// The token under which the step was last changed or polled.
     pub(super) token: FencingToken,
+    /// Whether this is a [quiet](crate::store::resume) wait.
+    pub(super) is_quiet: bool,
     /// The number of the signal's entry, if this is a wait that has received one.
     pub(super) received: Option<u64>,
+}
+
+impl StoredStep {
+    pub(super) fn record(&self, now: StoreTime) -> StepRecord {
+        let left_ms = self.wakes.map(|due| now.until(due));
+        StepRecord::new(self.name.clone(), self.attempt, self.at_ms, self.result.clone(), left_ms)
+            .awaiting(Some(&Source::join(&self.awaits)))
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -48,6 +60,16 @@ impl StepList {
         self.open_waits.range((token, 0)..=(token, u64::MAX)).map(|(_, nth)| &self.steps[nth])
     }
 
+    /// Rouses the quiet waits for a source that has become ready.
+    pub(super) fn rouse(&mut self, source: &Source, token: FencingToken) {
+        let open = self.open_waits.iter().map(|(_, nth)| &self.steps[nth]);
+        let quiet: Vec<_> =
+            open.filter(|it| it.is_quiet && it.awaits.contains(source)).cloned().collect();
+        for wait in quiet {
+            self.put(StoredStep { token, is_quiet: false, ..wait });
+        }
+    }
+
     /// Replaces the step of the same name, or else adds the step as the last.
     pub(super) fn put(&mut self, step: StoredStep) {
         let next = self.steps.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -66,21 +88,22 @@ impl StepList {
         Some(step)
     }
 
-    /// Removes the step `name` and all later ones.
+    /// Removes the step `name` and all later ones, for a rewind.
     pub(super) fn split_off(&mut self, name: &str) -> Vec<StoredStep> {
+        self.steps.values_mut().for_each(|step| step.is_quiet = false);
         let steps = self.numbers.get(name).into_iter().flat_map(|nth| self.steps.range(nth..));
         let names: Vec<_> = steps.map(|(_, step)| step.name.clone()).collect();
         names.iter().filter_map(|name| self.remove(name)).collect()
     }
 
     /// Ends the sleeps that have the earliest future deadline.
-    pub(super) fn end_next_sleeps(&mut self, now: StoreTime) {
+    pub(super) fn end_next_sleeps(&mut self, now: StoreTime, token: FencingToken) {
         let deadline = |step: &StoredStep| {
             step.wakes.filter(|wakes| step.awaits.is_empty() && now.until(*wakes) > 0)
         };
         let Some(next) = self.iter().filter_map(deadline).min() else { return };
         for step in self.steps.values_mut().filter(|step| deadline(step) == Some(next)) {
-            step.wakes = Some(now.after(0));
+            (step.wakes, step.token) = (Some(now.after(0)), token);
         }
     }
 }

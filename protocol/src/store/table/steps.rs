@@ -22,11 +22,15 @@ impl Row {
         if let Some(result) = &wait.result {
             return Saved::Answered(result.clone());
         }
+        let is_old = std::mem::take(&mut wait.is_quiet) || wait.token != self.token;
         (wait.awaits, wait.token) = (sources.into(), self.token);
         let left_ms = wait.wakes.map(|wakes| now.until(wakes));
         let result: Arc<str> = match self.answer_to(wait).cloned() {
             None if left_ms == Some(0) => TIMED_OUT.into(),
-            None => return Saved::Waiting(left_ms),
+            None => {
+                wait.is_quiet = is_old;
+                return Saved::Waiting(left_ms);
+            }
             Some(source) => {
                 let numbers = self.mail.next_of(&source);
                 let payloads =
@@ -58,6 +62,7 @@ impl Row {
             wakes: m.value.sleep_ms().map(|ms| now.after(ms)),
             awaits: Vec::new(),
             token: self.token,
+            is_quiet: false,
             received: None,
         }
     }
@@ -72,9 +77,8 @@ impl Apply<SaveStep> for JobTable {
         if self.rows[&seq].is_cancelled && m.is_refused_if_cancelled(known.is_none()) {
             return Ok(Saved::Cancelled);
         }
-        if known.is_none() && !m.jobs.is_empty() {
-            self.tie_jobs(now, seq, m)?;
-        }
+        let has_new_jobs = known.is_none() && !m.jobs.is_empty();
+        let children = if has_new_jobs { self.tie_jobs(now, seq, m)? } else { Vec::new() };
         if let Some(key) = self.rows[&seq].serial_key().filter(|_| m.takes_hold()) {
             self.unwindings.hold(m.claim.job, key);
         }
@@ -86,7 +90,7 @@ impl Apply<SaveStep> for JobTable {
             let saved = match &m.value {
                 StepValue::Wait { sources, room, .. } => row.poll(now, &mut step, sources, *room),
                 _ if row.is_cancelled => Saved::Last,
-                _ => Saved::Stored,
+                _ => Saved::of_children(children),
             };
             row.steps.put(step);
             saved
@@ -98,14 +102,11 @@ impl Apply<SaveStep> for JobTable {
 impl Apply<ReadSteps> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ReadSteps) -> StoreResult<Vec<StepRecord>> {
         let row = self.seqs.get(&m.job).and_then(|seq| self.rows.get(seq));
-        let record = |StoredStep { name, attempt, at_ms, result, wakes, awaits, .. }| {
-            StepRecord::new(name, attempt, at_ms, result, wakes.map(|due| now.until(due)))
-                .awaiting(Some(&Source::join(&awaits)))
-        };
+        let record = |step: &StoredStep| step.record(now);
         let Some(row) = row else { return Ok(Vec::new()) };
         Ok(match &m.only {
-            Some(name) => row.steps.get(name).cloned().map(record).into_iter().collect(),
-            None => row.steps.iter().cloned().map(record).collect(),
+            Some(name) => row.steps.get(name).map(record).into_iter().collect(),
+            None => row.steps.iter().map(record).collect(),
         })
     }
 }

@@ -203,6 +203,14 @@ impl<'a> Call<'a> {
         }
     }
 
+    pub(super) fn has_rare_lists(&self) -> bool {
+        self.rare.is_some()
+    }
+
+    pub(super) fn lock_ms(&self) -> i32 {
+        i32::try_from(self.lock_wait.as_millis()).unwrap_or(i32::MAX).max(1)
+    }
+
     pub(super) fn inserts(&self) -> usize {
         self.arguments.len()
     }
@@ -219,7 +227,7 @@ impl<'a> Call<'a> {
             owner.map(|owner| number(owner.generation.0)),
             self.stamps.start() - 1,
             is_repeat,
-            i32::try_from(self.lock_wait.as_millis()).unwrap_or(i32::MAX).max(1),
+            self.lock_ms(),
             self.rare.as_deref(),
             self.new_jobs.as_deref(),
             some(&self.arguments),

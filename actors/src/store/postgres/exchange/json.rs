@@ -128,6 +128,11 @@ impl<'a> JobRow<'a> {
     }
 }
 
+/// Returns the parameter `job` of `meshwork.insert_claimed`.
+pub(in super::super) fn job_json(job: &NewJob) -> String {
+    to_json(&JobRow::new(job, &job.affinity, false))
+}
+
 /// A new job that has a serial key or prerequisites. Positions count from 1, as in SQL.
 #[derive(Serialize)]
 pub(super) struct Related<'a> {
@@ -328,6 +333,9 @@ pub(super) struct ClaimRow<'a> {
     by_age: bool,
     /// Whether the claim may start jobs that have a serial or unique key.
     starts_serial: bool,
+    /// The batch handlers, whose jobs the claim does not start unless they have a serial key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gathered: Vec<&'a str>,
     /// If the claim leaves places to rivals, the lanes to which it does not, as `HANDLER QUEUE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     yields_except: Option<Vec<String>>,
@@ -367,6 +375,7 @@ impl<'a> ClaimRow<'a> {
             skips_suspects: except.suspects,
             by_age: except.by_age,
             starts_serial: true,
+            gathered: except.gathered.iter().map(HandlerName::as_str).collect(),
             yields_except: except.yields_except.as_ref().map(|it| it.iter().map(lane).collect()),
             reserved_ms: except.reserve.map(|reserve| millis(reserve.age)),
             need: except.reserve.map(|reserve| reserve.need.min(CLAIM_MAX)),

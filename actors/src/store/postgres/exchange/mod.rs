@@ -12,6 +12,7 @@ mod change;
 mod json;
 mod permits;
 mod reply;
+mod solo;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use meshwork_protocol::store::{Insert, StoreError, StoreResult};
 
 use self::call::Call;
 pub(super) use self::change::Change;
-pub(super) use self::json::{AddedJobs, to_json};
+pub(super) use self::json::{AddedJobs, job_json, to_json};
 use self::reply::Reply;
 use super::link::Link;
 use super::requests::{Pending, Waits};
@@ -93,7 +94,10 @@ async fn send(
     let many = u32::try_from(call.inserts().saturating_sub(BATCH_UNITS_MAX)).unwrap_or(u32::MAX);
     let mut tries = Tries::new(Access::Idempotent, deadline + INSERT_WAIT * many);
     tries.is_hasty = call.inserts() > 0;
-    let attempt = async |link: &Link, is_repeat| {
+    let attempt = async |link: &Link, is_repeat: bool| {
+        if !is_repeat && let Some(reply) = solo::send(link, &call, changes).await? {
+            return Ok(reply);
+        }
         let row = link.call(call.step(&link.database, is_repeat)).await?;
         Ok(Reply::new(&row, call.owner)?)
     };

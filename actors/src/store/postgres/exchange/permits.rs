@@ -7,6 +7,7 @@ use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
 use meshwork_protocol::store::mesh_limits::LimitScope;
 
 /// The labels of gates, each as `SCOPE NAME`.
+#[derive(Default)]
 pub(super) struct Permits {
     /// The gates of the jobs that an exchange has given to its node.
     pub(super) gates: HashSet<String>,

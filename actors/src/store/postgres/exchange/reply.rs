@@ -15,12 +15,13 @@ use uuid::Uuid;
 
 use super::change::{Change, needs_lease};
 use super::permits::Permits;
-use crate::store::postgres::affinity;
 use crate::store::postgres::database::State;
 use crate::store::postgres::history::Reached;
 use crate::store::postgres::rows::{RowError, Whole, job_id, unsigned};
+use crate::store::postgres::{affinity, notices};
 
 /// What an exchange did.
+#[derive(Default)]
 pub(super) struct Reply {
     is_live: bool,
     inserted: std::vec::IntoIter<Inserted>,
@@ -38,11 +39,15 @@ pub(super) struct Reply {
     others: BTreeMap<NodeId, i16>,
     left: Vec<Left>,
     rivals: BTreeMap<HandlerQueue, Rival>,
+    /// The hints for this node's own flows.
+    mail: Vec<Notice>,
     is_untidy: bool,
+    is_limited: Option<bool>,
     memory: Option<String>,
 }
 
 /// The positions of the claims that were changed, read in the order of the requests.
+#[derive(Default)]
 struct Done {
     positions: HashSet<i64>,
     last: i64,
@@ -77,7 +82,26 @@ fn rival(text: &str) -> Option<(HandlerQueue, Rival)> {
     Some((HandlerQueue { handler, queue: queue.map(str::parse).transpose().ok()? }, rival))
 }
 
+/// Decodes the entries of the form `@ JOB SOURCE`.
+fn mail(entries: &[&str]) -> Vec<Notice> {
+    entries.iter().filter_map(|entry| notices::mail(entry.strip_prefix("@ ")?)).collect()
+}
+
 impl Reply {
+    /// Returns the reply to an exchange that has only inserted one job.
+    pub(super) fn of_insert(inserted: Inserted) -> Self {
+        Self { is_live: true, inserted: vec![inserted].into_iter(), ..Self::default() }
+    }
+
+    /// Returns the reply to an exchange that has only recorded one result.
+    pub(super) fn of_result(hints: &[&str]) -> Self {
+        Self {
+            ended: Done { positions: [1].into(), last: 0 },
+            mail: mail(hints),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn new(row: &Row, owner: Option<&Owner>) -> Result<Self, RowError> {
         let (mut claimed, mut unreadable) = (Vec::new(), Vec::new());
         for record in list(row, "claimed")? {
@@ -102,7 +126,8 @@ impl Reply {
             taken.insert(position, (FencingToken(unsigned(token)?), job));
         }
         let (mut others, mut left, mut rivals) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        for other in list::<&str>(row, "others")? {
+        let entries = list::<&str>(row, "others")?;
+        for &other in &entries {
             if let Some(rival) = other.strip_prefix("> ") {
                 let (lane, rival) = self::rival(rival).ok_or("a rival cannot be read")?;
                 rivals.entry(lane).or_insert(rival);
@@ -130,6 +155,8 @@ impl Reply {
             others,
             left: distinct(left),
             rivals,
+            mail: mail(&entries),
+            is_limited: Some(row.try_get::<_, Option<bool>>("is_limited")?.unwrap_or_default()),
             is_untidy: row.try_get::<_, Option<bool>>("is_untidy")?.unwrap_or_default(),
             memory: row.try_get("next_memory")?,
         })
@@ -220,7 +247,9 @@ impl Reply {
         if self.memory.is_some() {
             state.memory = self.memory;
         }
+        state.is_limited = self.is_limited.unwrap_or(state.is_limited);
         if let Some(listener) = &state.listener {
+            self.mail.into_iter().for_each(|mail| listener.send(mail));
             for (node, priority) in self.others {
                 listener.send(Notice::For(node, Nudge::now(priority)));
             }

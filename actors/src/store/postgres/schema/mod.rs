@@ -101,6 +101,7 @@ pub const MIGRATIONS: &[Migration] = &[
             include_str!("functions/debounce.sql"),
             include_str!("functions/post.sql"),
             include_str!("functions/exchange.sql"),
+            include_str!("functions/solo.sql"),
             include_str!("functions/polls.sql"),
             include_str!("functions/unique.sql"),
             include_str!("functions/enqueue.sql"),

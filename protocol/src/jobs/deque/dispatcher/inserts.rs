@@ -11,7 +11,7 @@ use crate::jobs::deque::order::Entry;
 use crate::jobs::nudge::Nudge;
 use crate::jobs::placement::Refusal;
 use crate::obstacle::Obstacle;
-use crate::store::Inserted;
+use crate::store::{Inserted, SaveStep};
 use crate::time::Instant;
 
 impl Dispatcher {
@@ -51,14 +51,58 @@ impl Dispatcher {
         if self.placement.in_flight() == 0 {
             self.insert_time.begin(now);
         }
+        let specs = self.admit_jobs(now, jobs)?;
+        Ok(specs.into_iter().map(|spec| self.plan(now, spec, now_unix_ms)).collect())
+    }
+
+    /// Plans the first children of a step like any new jobs, and makes the step claim those that can run
+    /// here soon. The plans come back as after [`enqueue`](Self::enqueue).
+    ///
+    /// Children are never refused. Those without a plan are inserted as unclaimed, and the store
+    /// notifies their nodes.
+    pub fn plan_children(
+        &mut self,
+        now: Instant,
+        now_unix_ms: u64,
+        step: &mut SaveStep,
+    ) -> Vec<Plan> {
+        let count = if step.may_claim() { self.config.capacity } else { 0 };
+        let specs = step.jobs.iter().take(count).map(|job| JobSpec::clone(&job.spec));
+        let mut plans = self.enqueue(now, now_unix_ms, specs).unwrap_or_default();
+        for (job, plan) in step.jobs.iter_mut().zip(&mut plans) {
+            plan.generation = self.owner.generation;
+            (job.affinity, job.claim, job.start) =
+                (plan.affinity.clone(), plan.claim, plan.start());
+        }
+        step.owner = plans.iter().any(|plan| plan.claim).then(|| self.owner.clone());
+        plans
+    }
+
+    /// Checks a job that the caller stores in another way.
+    ///
+    /// # Errors
+    ///
+    /// Returns why [`enqueue`](Self::enqueue) would refuse the job.
+    pub fn check_job(&mut self, now: Instant, job: JobSpec) -> Result<(), Refusal> {
+        if self.closed {
+            return Err(Refusal::Closed);
+        }
+        self.admit_jobs(now, [job].into_iter())?.iter().for_each(|it| self.placement.answered(it));
+        Ok(())
+    }
+
+    fn admit_jobs(
+        &mut self,
+        now: Instant,
+        jobs: impl ExactSizeIterator<Item = JobSpec>,
+    ) -> Result<Vec<Arc<JobSpec>>, Refusal> {
         let overload = |tenant: &Tenant| {
             let waits = || self.deque.is_awaited_by(tenant);
             let may_wait = || self.spilled.is_before(tenant, i16::MIN);
             // The jobs that a closed node accepts do not wait there.
             (!self.closed).then(|| self.overload.refuses(now, tenant, waits, may_wait))?
         };
-        let specs = self.placement.admit(jobs, overload)?;
-        Ok(specs.into_iter().map(|spec| self.plan(now, spec, now_unix_ms)).collect())
+        self.placement.admit(jobs, overload)
     }
 
     fn plan(&mut self, now: Instant, spec: Arc<JobSpec>, now_unix_ms: u64) -> Plan {

@@ -23,6 +23,7 @@ mod prerequisites;
 mod queues;
 mod reads;
 mod replay;
+mod resume;
 mod runs;
 mod schedules;
 mod search;
@@ -208,6 +209,11 @@ cases! {
         the_next_outcome_of_a_retried_child_replaces_the_earlier_one,
         the_errors_of_children_are_shortened_and_take_no_room,
     }
+    resume {
+        a_step_claims_its_children_unless_something_holds_them_back,
+        a_quiet_wait_wakes_its_job_once_without_another_poll,
+        changes_add_up_to_the_whole_flow,
+    }
     runs {
         continuing_keeps_keys_and_signals_and_drops_the_rest,
         continuing_remembers_only_the_newest_received_signals,
@@ -350,6 +356,7 @@ cases! {
         a_start_is_taken_back_with_its_attempt,
         a_crash_costs_an_attempt_whatever_was_started,
         a_claim_can_leave_out_suspects,
+        a_claim_starts_no_job_that_waits_for_a_chunk,
         a_crash_makes_suspects_and_is_charged_to_one_that_was_started_alone,
         a_job_is_never_begun_more_often_than_it_has_attempts,
         what_runs_at_most_once_is_over_by_whatever_cuts_it_off,

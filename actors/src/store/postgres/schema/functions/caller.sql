@@ -33,6 +33,11 @@ CREATE OR REPLACE FUNCTION meshwork.may_take(s meshwork.job_states, me meshwork.
     SELECT meshwork.may_claim(s.queue, me.paused, me.queues) AND (s.needs_4 IS NULL OR me.knows_4)
 $$;
 
+-- Whether `identify` would succeed. The planner inlines this, which saves a statement.
+CREATE OR REPLACE FUNCTION meshwork.is_in_epoch(s meshwork.store, known_epoch bigint) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT s.epoch = known_epoch AND s.server = meshwork.server() AND current_setting('transaction_isolation') = 'read committed'
+$$;
+
 -- Identifies the caller. Fails if the caller has to `resume` first.
 CREATE OR REPLACE FUNCTION meshwork.identify(known_epoch bigint, name text, of_generation bigint) RETURNS meshwork.caller
 LANGUAGE plpgsql AS $$

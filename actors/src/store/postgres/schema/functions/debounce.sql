@@ -317,7 +317,7 @@ BEGIN
         EXISTS (SELECT FROM unnest(jobs[:most]) u(id) WHERE (SELECT meshwork.has_family(s) FROM meshwork.job_states s WHERE s.id = u.id) IS NOT FALSE)
     INTO has_bursts, has_parents, has_families;
     IF has_parents AND cardinality(jobs) <= most THEN
-        jobs := meshwork.report_successes(jobs);
+        jobs := (meshwork.report_successes(jobs, false)).jobs;
         IF jobs = '{}' THEN
             RETURN;
         END IF;

@@ -126,6 +126,7 @@ DECLARE
     new meshwork.insertion;
     unsettled uuid[];
     debited uuid[];
+    mail text[];
     step record;
     passed record;
 BEGIN
@@ -171,7 +172,17 @@ BEGIN
 
     -- Others may be waiting for the locks that `settle` takes, so nothing after this waits, except for gates and buckets.
     IF cardinality(unsettled) > 0 THEN
-        PERFORM meshwork.settle(unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL THEN me.steady_ms END);
+        IF ended IS NOT NULL AND cardinality(unsettled) <= {SETTLE_MAX} THEN
+            IF step.is_awaited THEN
+                passed := meshwork.report_successes(unsettled, true);
+                unsettled := passed.jobs;
+                mail := passed.mail;
+                others := mail;
+            END IF;
+        END IF;
+        IF unsettled <> '{}' THEN
+            PERFORM meshwork.settle(unsettled, {SETTLE_MAX}, CASE WHEN request IS NOT NULL THEN me.steady_ms END);
+        END IF;
         -- Settling makes jobs due at the current time.
         me.unix_ms := meshwork.unix_ms();
         me.steady_ms := meshwork.steady_ms(me.unix_ms);
@@ -197,7 +208,7 @@ BEGIN
             );
             me := step.me;
             claimed := step.jobs;
-            others := step.others;
+            others := step.others || mail;
             is_untidy := step.is_untidy;
             next_memory := step.memory;
             gates := gates || step.gates;

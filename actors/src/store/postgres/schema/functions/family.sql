@@ -36,8 +36,54 @@ BEGIN
     UPDATE meshwork.job_states s SET state = {QUEUED} WHERE s.id = ANY (fronts) AND s.state + 0 = {SCHEDULED} AND s.due_by + 0 = {STEADY_CLOCK};
 END $$;
 
--- Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children. Returns the jobs to settle.
-CREATE OR REPLACE FUNCTION meshwork.tie_jobs(me meshwork.caller, it record, may_undo boolean, OUT followed uuid[]) LANGUAGE plpgsql AS $$
+-- Identifies the node that wants to claim new children, and locks its lease. The request may hold rows that the node's
+-- reaper needs, so it does not wait for the lock. Without it, `me` stays anonymous and claims nothing.
+CREATE OR REPLACE FUNCTION meshwork.identify_owner(me meshwork.caller, epoch bigint, owner jsonb) RETURNS meshwork.caller LANGUAGE plpgsql AS $$
+BEGIN
+    IF meshwork.try_lock_lease(owner ->> 'node') THEN
+        RETURN meshwork.identify(epoch, owner ->> 'node', (owner -> 'generation')::bigint);
+    END IF;
+    RETURN me;
+END $$;
+
+-- Returns the JSON form of `Saved` for a step whose only child has been claimed.
+CREATE OR REPLACE FUNCTION meshwork.claimed_child(is_started boolean, token bigint) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT format('{"claimed":[{"%s":%s}]}', CASE WHEN is_started THEN 'started' ELSE 'claimed' END, token)
+$$;
+
+-- Inserts the children of a step, and claims for `me` those that ask for it and are under no limit. None has a serial key.
+-- Returns the JSON form of `Saved` if it has claimed any.
+CREATE OR REPLACE FUNCTION meshwork.claim_children(me meshwork.caller, it record) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    stamp bigint := (it.owner -> 'stamp')::bigint;
+    -- Set if there is one child, which `insert_claimed` accepts.
+    starts boolean := it.owner ->> 'starts';
+    new meshwork.insertion;
+    unclaimed uuid[];
+    outcomes text;
+BEGIN
+    IF (CASE WHEN starts IS NOT NULL THEN meshwork.insert_claimed(me, stamp + 1, it.jobs -> 0, it.arguments[1], starts, true) END) IS NOT NULL THEN
+        RETURN meshwork.claimed_child(starts, me.token_floor);
+    END IF;
+    IF me.limit_scopes > 0 THEN
+        new := meshwork.guess_gates(me, it.jobs, false, meshwork.plan_insert(me, it.jobs, cardinality(it.arguments), NULL, NULL));
+    END IF;
+    new := meshwork.insert_jobs(me, stamp, it.jobs, it.arguments, new);
+    IF cardinality(new.made) < cardinality(it.arguments) THEN
+        new := meshwork.explain_insert(me, stamp, false, it.jobs, cardinality(it.arguments), new);
+    END IF;
+    SELECT array_agg(u.id) FILTER (WHERE u.outcome = 1), CASE WHEN max(u.outcome) > 1 THEN string_agg(format(
+        (ARRAY['"duplicate"', '"unclaimed"', '{"claimed":%s}', '{"started":%s}'])[u.outcome + 1], me.token_floor
+    ), ',') END
+    INTO unclaimed, outcomes FROM ROWS FROM (json_to_recordset(it.jobs) AS (id uuid), unnest(new.outcomes)) u(id, outcome);
+    PERFORM meshwork.nudge(unclaimed, me.steady_ms) WHERE unclaimed IS NOT NULL;
+    RETURN '{"claimed":[' || outcomes || ']}';
+END $$;
+
+-- Adds the jobs of a new step to the mailbox of its job, and inserts them if they are children. Returns the result of
+-- `claim_children`, and the jobs to settle.
+CREATE OR REPLACE FUNCTION meshwork.tie_jobs(me meshwork.caller, it record, may_undo boolean, OUT saved json, OUT followed uuid[])
+LANGUAGE plpgsql AS $$
 BEGIN
     IF it.tie = 'undo' THEN
         -- A step can run again after a rewind.
@@ -49,7 +95,11 @@ BEGIN
     END IF;
     INSERT INTO meshwork.mail (job, at_ms, source, id, child, is_attached)
     SELECT it.job, me.unix_ms, 'children ' || it.name, u.id, u.id, it.tie = 'attached' FROM json_to_recordset(it.jobs) u(id uuid);
-    followed := meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
+    IF me.is_live THEN
+        saved := meshwork.claim_children(me, it);
+    ELSE
+        followed := meshwork.add_jobs(me, it.jobs, it.arguments, it.related);
+    END IF;
     IF may_undo THEN
         PERFORM meshwork.admit_undoers(ARRAY(SELECT u.id FROM json_to_recordset(it.jobs) u(id uuid))) FROM meshwork.undoers u WHERE u.job = it.job;
     END IF;
@@ -74,24 +124,27 @@ CREATE OR REPLACE FUNCTION meshwork.has_family(s meshwork.job_states) RETURNS bo
 $$;
 
 -- Reports those of `jobs` that have succeeded to their parents, and returns the jobs that need more than that. A success
--- is final, so this needs no lock on a child.
-CREATE OR REPLACE FUNCTION meshwork.report_successes(INOUT jobs uuid[]) LANGUAGE plpgsql AS $$
+-- is final, so this needs no lock on a child. If the jobs `are_own`, the caller is the node that has run them, and gets
+-- the hints for its own flows as `mail`, each as `@ JOB SOURCE`.
+CREATE OR REPLACE FUNCTION meshwork.report_successes(INOUT jobs uuid[], are_own boolean, OUT mail text[]) LANGUAGE plpgsql
+{LOOKUP_JOINS} AS $$
 DECLARE
     it record;
     delivered text;
-    is_sent boolean;
 BEGIN
     -- The update is complete before the loop begins.
     FOR it IN
         UPDATE meshwork.mail m SET ready_ms = meshwork.steady_ms(meshwork.unix_ms()), payload = meshwork.outcome_json(s)
         FROM meshwork.job_states s
         WHERE s.id = ANY (jobs) AND s.state + 0 = {SUCCEEDED} AND m.child = ANY (ARRAY[s.id]) AND m.child IS NOT NULL AND m.ready_ms IS NULL
-        RETURNING m.job, m.source, s.id, s.serial_key IS NULL AND NOT meshwork.has_family(s)
+        RETURNING m.job, m.source, s.id, s.owner, s.serial_key IS NULL AND NOT meshwork.has_family(s)
             AND NOT EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = s.id OFFSET 0) AS is_done
     LOOP
         IF delivered IS DISTINCT FROM it.job::text || it.source THEN
             delivered := it.job::text || it.source;
-            is_sent := meshwork.deliver(it.job, it.source);
+            IF meshwork.deliver(it.job, it.source, CASE WHEN are_own THEN it.owner END) THEN
+                mail := mail || concat_ws(' ', '@', it.job, it.source);
+            END IF;
         END IF;
         jobs := CASE WHEN it.is_done THEN array_remove(jobs, it.id) ELSE jobs END;
     END LOOP;

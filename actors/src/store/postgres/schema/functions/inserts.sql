@@ -110,7 +110,7 @@ BEGIN
                     AS is_later, (u.ordinality = ANY (it.stale)) IS TRUE AS is_stale
             ) due,
             LATERAL (
-                SELECT u.claim AND NOT due.is_later AND NOT due.is_stale AND coalesce(u.queue, 'default') <> ALL (me.paused)
+                SELECT u.claim AND me.is_live AND NOT due.is_later AND NOT due.is_stale AND coalesce(u.queue, 'default') <> ALL (me.paused)
                     AND (it.closed IS NULL OR NOT it.closed ?| meshwork.labels_of(u.limit_key, u.tenant, u.queue, u.handler))
                     AS is_claimed OFFSET 0
             ) mine
@@ -136,6 +136,37 @@ BEGIN
         WHERE (SELECT cardinality(nths) FROM inserted) = cardinality(all_arguments) OR u.ordinality IN (SELECT nth FROM states)
     )
     SELECT i.nths, i.outcomes, i.tokens INTO it.made, it.outcomes, it.tokens FROM inserted i;
+END $$;
+
+-- Does the work of `insert_jobs` for one job that is to be claimed and waits for nothing (`NewJob::is_immediate`). Returns the
+-- token. It is null, and nothing has changed, if the id exists or the claim may not be allowed.
+CREATE OR REPLACE FUNCTION meshwork.insert_claimed(
+    me meshwork.caller, new_stamp bigint, job json, its_arguments text, starts boolean, is_child boolean
+) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    j meshwork.jobs := json_populate_record(NULL::meshwork.jobs, job);
+BEGIN
+    INSERT INTO meshwork.job_states (
+        id, has_key, stamp, handler, queue, affinity, priority, tenant, state, due_by, due_ms, token, owner, started, attempts, awaited, started_ms
+    )
+    SELECT j.id, j.key IS NOT NULL, new_stamp, coalesce(
+            (SELECT h.seq FROM meshwork.handlers h WHERE h.name = j.handler AND h.queue = coalesce(j.queue, 'default')),
+            meshwork.lane(j.handler, coalesce(j.queue, 'default'))
+        ), j.queue, me.node, j.priority, j.tenant, {CLAIMED}, {STEADY_CLOCK}, me.steady_ms, me.token_floor, me.node,
+        CASE WHEN starts THEN new_stamp END, starts::integer, is_child, me.unix_ms
+    WHERE me.is_live AND me.limit_scopes & {KEYLESS_LIMITS} = 0 AND coalesce(j.queue, 'default') <> ALL (me.paused)
+    ON CONFLICT (id) DO NOTHING;
+    IF NOT FOUND THEN
+        RETURN NULL;
+    END IF;
+    INSERT INTO meshwork.jobs (
+        id, handler, arguments, key, tenant, priority, max_attempts, pinned, origin, enqueued_ms, backoff_ms, backoff_max_ms,
+        timeout_ms, trace, queue, metadata
+    ) VALUES (
+        j.id, j.handler, its_arguments, j.key, j.tenant, j.priority, j.max_attempts, j.pinned IS NOT NULL, j.origin, j.enqueued_ms,
+        j.backoff_ms, j.backoff_max_ms, j.timeout_ms, j.trace, j.queue, j.metadata
+    );
+    RETURN me.token_floor;
 END $$;
 
 -- Finds the outcomes of an insert that has skipped some of its `count` jobs.

@@ -53,3 +53,8 @@ CREATE OR REPLACE FUNCTION meshwork.lock_lease(name text, is_exclusive boolean) 
         ELSE pg_advisory_xact_lock_shared('meshwork.nodes'::regclass::oid::integer, hashtext(name))
     END IS NOT NULL
 $$;
+
+-- Takes the shared lock if that needs no wait.
+CREATE OR REPLACE FUNCTION meshwork.try_lock_lease(name text) RETURNS boolean LANGUAGE sql AS $$
+    SELECT pg_try_advisory_xact_lock_shared('meshwork.nodes'::regclass::oid::integer, hashtext(name))
+$$;

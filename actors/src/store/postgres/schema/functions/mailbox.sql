@@ -100,32 +100,35 @@ END $$;
 
 -- Polls an open wait of a running job whose row is locked, and stores the wait unless it is `known`. Returns the JSON
 -- form of `Saved`.
-CREATE OR REPLACE FUNCTION meshwork.poll_wait(me meshwork.caller, it record, known meshwork.steps, attempts integer) RETURNS json
-LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshwork.poll_wait(
+    unix_ms bigint, flow uuid, flow_token bigint, step text, sources text, timeout_ms bigint, room bigint, known meshwork.steps, attempts integer
+) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    deadline_ms bigint := CASE WHEN known.seq IS NULL THEN meshwork.after(me.steady_ms, it.sleep_ms) ELSE known.wake_ms END;
-    answer record := meshwork.answer_to(it.job, it.awaits, deadline_ms, it.room);
+    now_ms bigint := meshwork.steady_ms(unix_ms);
+    deadline_ms bigint := CASE WHEN known.seq IS NULL THEN meshwork.after(now_ms, timeout_ms) ELSE known.wake_ms END;
+    answer record := meshwork.answer_to(flow, sources, deadline_ms, room);
     arrival text := CASE WHEN answer.ready IS NOT NULL THEN '{"source":' || to_json(answer.ready) || ',"values":[' || answer.payloads || ']}'
-        WHEN deadline_ms <= me.steady_ms THEN 'null' END;
+        WHEN deadline_ms <= now_ms THEN 'null' END;
 BEGIN
     IF known.seq IS NULL THEN
         INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, wake_ms, awaits) VALUES (
-            it.job, it.token, me.unix_ms, attempts, it.name, arrival,
-            CASE WHEN arrival IS NULL THEN deadline_ms END, CASE WHEN arrival IS NULL THEN it.awaits END
+            flow, flow_token, unix_ms, attempts, step, arrival, CASE WHEN arrival IS NULL THEN deadline_ms END, CASE WHEN arrival IS NULL THEN sources END
         ) RETURNING seq INTO known.seq;
-    ELSIF arrival IS NOT NULL OR known.token <> it.token OR known.awaits IS DISTINCT FROM it.awaits THEN
-        UPDATE meshwork.steps w SET token = it.token, result = arrival,
-            wake_ms = CASE WHEN arrival IS NULL THEN deadline_ms END, awaits = CASE WHEN arrival IS NULL THEN it.awaits END
-        WHERE w.job = it.job AND w.name = it.name;
+    ELSIF arrival IS NOT NULL THEN
+        UPDATE meshwork.steps w SET token = flow_token, result = arrival, wake_ms = NULL, awaits = NULL, is_quiet = NULL WHERE w.job = flow AND w.name = step;
+    ELSIF known.token <> flow_token OR known.awaits IS DISTINCT FROM sources OR answer.ready IS NOT NULL THEN
+        known.is_quiet := answer.ready IS NULL AND (known.is_quiet OR known.token <> flow_token);
+        UPDATE meshwork.steps w SET token = flow_token, awaits = sources, is_quiet = known.is_quiet WHERE w.job = flow AND w.name = step;
+        UPDATE meshwork.job_states s SET has_quiet_waits = true WHERE s.id = flow AND s.has_quiet_waits IS NULL AND known.is_quiet;
     END IF;
     IF answer.signal IS NOT NULL THEN
-        UPDATE meshwork.mail m SET is_read = true, payload = NULL, read_by = known.seq WHERE meshwork.is_signal(m, it.job, answer.ready, answer.signal);
+        UPDATE meshwork.mail m SET is_read = true, payload = NULL, read_by = known.seq WHERE meshwork.is_signal(m, flow, answer.ready, answer.signal);
         IF NOT FOUND THEN
             RAISE serialization_failure USING MESSAGE = 'a repeat of the signal reached another job during the poll';
         END IF;
     END IF;
     RETURN CASE WHEN arrival IS NOT NULL THEN json_build_object('answered', arrival)
-        WHEN answer.ready IS NULL THEN json_build_object('waiting', deadline_ms - me.steady_ms) ELSE '"too_large"' END;
+        WHEN answer.ready IS NULL THEN json_build_object('waiting', deadline_ms - now_ms) ELSE '"too_large"' END;
 END $$;
 
 -- Makes a snoozed job due if one of its waits has a ready source. Its row is locked. With `of_source`, only the waits for
@@ -160,12 +163,13 @@ BEGIN
 END $$;
 
 -- Tells a job that an entry of a source has arrived: it wakes a snoozed job, and notifies the node of a running one.
--- It waits for no job's row. Returns whether it has sent that notification, which nodes of schema version 3 ignore.
-CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text) RETURNS boolean LANGUAGE plpgsql AS $$
+-- It waits for no job's row. If that node is `caller`, it returns true instead, because a notification wakes a session of every
+-- node. Nodes of schema version 3 ignore both.
+CREATE OR REPLACE FUNCTION meshwork.deliver(of_job uuid, of_source text, caller integer DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     it record;
 BEGIN
-    SELECT s.state, s.token, s.has_steps AND s.awaited AS is_marked,
+    SELECT s.state, s.token, s.owner, s.has_quiet_waits, s.has_steps AND s.awaited AS is_marked,
         (SELECT n.id FROM meshwork.nodes n WHERE n.seq = s.owner AND s.state = {CLAIMED} AND s.started IS NOT NULL) AS node
     INTO it FROM meshwork.job_states s WHERE s.id = of_job FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
@@ -180,9 +184,17 @@ BEGIN
     ELSIF it.is_marked IS NOT TRUE THEN
         UPDATE meshwork.job_states s SET has_steps = true, awaited = true WHERE s.id = of_job;
     END IF;
+    IF of_source NOT LIKE 'signal %' AND meshwork.has_pending(of_job, of_source) THEN
+        RETURN false;
+    END IF;
+    IF it.has_quiet_waits THEN
+        UPDATE meshwork.steps w SET is_quiet = NULL, token = it.token
+        WHERE w.awaits IS NOT NULL AND meshwork.wait_key(w) COLLATE "C" = ANY (ARRAY[of_job::text, of_job::text || of_source])
+            AND w.is_quiet AND of_source = ANY (string_to_array(w.awaits, chr(10)));
+    END IF;
     IF it.state = {SCHEDULED} THEN
         PERFORM meshwork.wake(of_job, it.token, of_source);
     END IF;
-    RETURN CASE WHEN it.node IS NOT NULL AND (of_source LIKE 'signal %' OR NOT meshwork.has_pending(of_job, of_source))
-        THEN pg_notify('meshwork', concat_ws(' ', it.node, 'mail', of_job, of_source)) IS NOT NULL ELSE false END;
+    RETURN CASE WHEN it.node IS NULL THEN false WHEN it.owner = caller THEN true
+        ELSE pg_notify('meshwork', concat_ws(' ', it.node, 'mail', of_job, of_source)) IS NULL END;
 END $$;

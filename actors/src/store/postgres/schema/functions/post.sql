@@ -24,18 +24,19 @@ DECLARE
 BEGIN
     FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
         job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
-        stops boolean, forgets text[], flow uuid, run bigint,
+        stops boolean, forgets text[], flow uuid, run bigint, owner jsonb, since bigint,
         tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text,
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[]
     ) LOOP
         IF it.token IS NOT NULL OR it.finished IS NOT NULL THEN
-            step := CASE WHEN it.name IS NOT NULL THEN meshwork.save_step(me, it)
+            step := CASE WHEN it.owner IS NOT NULL THEN meshwork.save_step(meshwork.identify_owner(me, epoch, it.owner), it)
+                WHEN it.name IS NOT NULL THEN meshwork.save_step(me, it)
                 WHEN it.flow IS NULL THEN meshwork.commit_turn(me, it) ELSE meshwork.continue_flow(me, it) END;
             responses := responses || step.saved::text;
             unsettled := unsettled || step.followed;
         ELSIF it.signal IS NULL THEN
             responses := responses || CASE WHEN it.max IS NOT NULL THEN meshwork.read_turn(me, it)::text
-                WHEN it.flow IS NULL THEN meshwork.read_steps(me, it.job, it.name)::text ELSE meshwork.read_flow(me, it.flow) END;
+                WHEN it.flow IS NULL THEN meshwork.read_steps(me, it.job, it.name, 0)::text ELSE meshwork.read_flow(me, it.flow, it.run, it.since) END;
         ELSE
             sent := meshwork.post_signal(it.job, it.handler, it.tenant, it."unique", it.signal, it.id, it.payload, false);
             IF sent.outcome = 'unknown' AND it.jobs IS NOT NULL AND it.job IS NULL THEN

@@ -1,13 +1,18 @@
 -- Reads, continues and rewinds flows. `protocol/src/store/runs.rs` has the rules.
 
--- Returns the fields of `StoredFlow` as a JSON array, or the JSON null.
-CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid) RETURNS text LANGUAGE plpgsql STABLE AS $$
+-- Returns the fields of `FlowChanges` as an array. A token below the floor is from an earlier epoch, whose last steps may
+-- have been lost.
+CREATE OR REPLACE FUNCTION meshwork.read_flow(me meshwork.caller, flow uuid, known_run bigint, since bigint) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN coalesce((
         SELECT json_build_array(
             coalesce(s.run, 1), coalesce(s.fresh_run, 1), coalesce(s.version, 0), s.awaited AND meshwork.has_compensations(flow, true),
-            s.cancelled AND s.state = {CLAIMED}, meshwork.read_steps(me, flow, NULL)
-        ) FROM meshwork.job_states s WHERE s.id = flow
+            s.cancelled AND s.state = {CLAIMED}, meshwork.read_steps(me, flow, NULL, k.token), k.token > 0, me.steady_ms,
+            ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet)
+        ) FROM meshwork.job_states s,
+            LATERAL (SELECT CASE WHEN coalesce(s.run, 1) = known_run AND since >= me.token_floor THEN since ELSE 0 END AS token) k
+        WHERE s.id = flow
     ), 'null');
 END $$;
 
@@ -130,6 +135,7 @@ BEGIN
     )
     UPDATE meshwork.mail m SET is_read = false, read_by = NULL, payload = (SELECT payloads FROM received) ->> m.read_by::text
     WHERE m.job = flow AND (SELECT payloads FROM received) ? m.read_by::text;
+    UPDATE meshwork.steps w SET is_quiet = NULL WHERE w.job = flow AND w.is_quiet;
 
     followed := (meshwork.stop_stragglers(flow, ARRAY(
         SELECT m.child FROM meshwork.mail m WHERE m.job = flow AND m.source = ANY (sources) AND m.is_attached

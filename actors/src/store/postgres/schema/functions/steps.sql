@@ -19,12 +19,24 @@ DROP TRIGGER IF EXISTS fence ON meshwork.steps;
 CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
     WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION meshwork.fence_step();
 
--- Returns the steps of a job, or only the one with this name, each as an array.
-CREATE OR REPLACE FUNCTION meshwork.read_steps(me meshwork.caller, of_job uuid, of_name text) RETURNS json LANGUAGE plpgsql STABLE AS $$
+-- Marks a sleep that an operator has ended early as changed. A trigger also covers the operators of schema version 3.
+CREATE OR REPLACE FUNCTION meshwork.touch_sleep() RETURNS trigger LANGUAGE plpgsql {INDEX_PLANS} AS $$
+BEGIN
+    NEW.token := greatest(NEW.token, (SELECT s.token FROM meshwork.job_states s WHERE s.id = NEW.job));
+    RETURN NEW;
+END $$;
+
+DROP TRIGGER IF EXISTS touch ON meshwork.steps;
+CREATE TRIGGER touch BEFORE UPDATE OF wake_ms ON meshwork.steps FOR EACH ROW
+    WHEN (NEW.wake_ms < OLD.wake_ms) EXECUTE FUNCTION meshwork.touch_sleep();
+
+-- Returns the steps of a job that have changed under the token `since` or later, or only the one with this name, each as an array.
+CREATE OR REPLACE FUNCTION meshwork.read_steps(me meshwork.caller, of_job uuid, of_name text, since bigint) RETURNS json
+LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN array_to_json(ARRAY(
         SELECT json_build_array(s.name, s.attempt, s.at_ms, s.result, s.wake_ms - me.steady_ms, s.awaits)
-        FROM meshwork.steps s WHERE s.job = of_job AND (s.name = of_name) IS NOT FALSE ORDER BY s.seq
+        FROM meshwork.steps s WHERE s.job = of_job AND s.token >= since AND (s.name = of_name) IS NOT FALSE ORDER BY s.seq
     ));
 END $$;
 
@@ -64,6 +76,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     flow record;
     known meshwork.steps;
+    tied record;
 BEGIN
     SELECT s.attempts, s.cancelled, s.has_steps, s.awaited, s.undoes, s.needs_4, s.version, s.tenant,
         CASE WHEN coalesce(it.tie, it.awaits) IS NOT NULL THEN s.serial_key END AS held_key
@@ -93,13 +106,16 @@ BEGIN
             PERFORM meshwork.forget_steps(it.job, it.forgets);
         END IF;
         IF it.tie IS NOT NULL THEN
-            followed := meshwork.tie_jobs(me, it, flow.undoes);
+            tied := meshwork.tie_jobs(me, it, flow.undoes);
+            saved := tied.saved;
+            followed := tied.followed;
         END IF;
         IF it.awaits IS NULL THEN
             INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result)
             VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), flow.attempts, it.name, it.result);
         END IF;
     END IF;
-    saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN '"stored"'
-        WHEN known.result IS NOT NULL THEN json_build_object('answered', known.result) ELSE meshwork.poll_wait(me, it, known, flow.attempts) END;
+    saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN coalesce(saved, '"stored"')
+        WHEN known.result IS NOT NULL THEN json_build_object('answered', known.result)
+        ELSE meshwork.poll_wait(me.unix_ms, it.job, it.token, it.name, it.awaits, it.sleep_ms, it.room, known, flow.attempts) END;
 END $$;

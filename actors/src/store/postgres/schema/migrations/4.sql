@@ -64,7 +64,7 @@ BEGIN
             LOCK TABLE meshwork.store, meshwork.job_states;
             -- Whoever still has one of these may be waiting for `job_states`, and should not be the victim of a deadlock.
             SET LOCAL lock_timeout = 200;
-            LOCK TABLE meshwork.mail, meshwork.unsettled, meshwork.nodes;
+            LOCK TABLE meshwork.mail, meshwork.steps, meshwork.unsettled, meshwork.nodes;
             PERFORM set_config('lock_timeout', lock_wait, true);
         END IF;
         WITH flows AS MATERIALIZED (
@@ -105,8 +105,13 @@ ALTER TABLE meshwork.job_states
     ADD COLUMN undoes boolean,
     -- The token with which the job had ended when its family was last unwound.
     ADD COLUMN unwound_token bigint,
+    -- The job may have a step with `is_quiet`.
+    ADD COLUMN has_quiet_waits boolean,
     -- Nodes of version 3 would misread the job's steps.
     ADD COLUMN needs_4 boolean;
+
+-- Whether an open wait is quiet, as `protocol/src/store/resume.rs` defines it.
+ALTER TABLE meshwork.steps ADD COLUMN is_quiet boolean;
 
 -- The last generation that a process of version 4 or later has registered.
 ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;

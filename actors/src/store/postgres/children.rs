@@ -1,0 +1,51 @@
+//! Lets a step claim the children that it inserts.
+//!
+//! Only the call that stores the step reports the claims. If its reply is lost, the next exchange
+//! releases them by their stamps, without counting an attempt.
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::{SaveStep, Saved};
+use serde::Serialize;
+
+use super::database::Database;
+use super::exchange::to_json;
+use super::rows::number;
+
+/// The field `owner` of a request to `meshwork.post`.
+#[derive(Serialize)]
+pub(super) struct Claimant {
+    pub(super) node: NodeId,
+    pub(super) generation: i64,
+    /// The children get the stamps after this one.
+    pub(super) stamp: i64,
+    /// Whether to start the only child. `None` unless `meshwork.insert_claimed` can insert it.
+    pub(super) starts: Option<bool>,
+    #[serde(skip)]
+    children: usize,
+}
+
+impl Claimant {
+    pub(super) fn of(step: &SaveStep) -> Option<Self> {
+        let owner = step.claimant()?;
+        let starts = match &step.jobs[..] {
+            [child] if child.is_immediate(&owner.node) => Some(child.start),
+            _ => None,
+        };
+        let (node, generation) = (owner.node.clone(), number(owner.generation.0));
+        Some(Self { node, generation, stamp: 0, starts, children: step.jobs.len() })
+    }
+
+    /// Reserves new stamps, and returns `request`, a JSON object, with this field added.
+    pub(super) fn sign(&mut self, database: &Database, request: &str) -> String {
+        self.stamp = database.stamps(self.children).start() - 1;
+        format!(r#"{{"owner":{},{}"#, to_json(self), &request[1..])
+    }
+
+    /// Has the claims of a call with a lost reply released, unless they are in the `reply` to its repeat.
+    pub(super) fn doubt(&self, database: &Database, reply: Option<&str>) {
+        if !matches!(reply.map(serde_json::from_str), Some(Ok(Saved::Claimed(_)))) {
+            let stamps = self.stamp + 1..=self.stamp + self.children as i64;
+            database.state().doubts.push((self.node.clone(), stamps));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Sends a step or a signal that has its round trip to itself by a cheaper call (`solo.sql`).
+
+use meshwork_protocol::store::mailbox::{PostSignal, Receiver, Source, Tie};
+use meshwork_protocol::store::{SaveStep, StepValue};
+
+use super::children::Claimant;
+use super::database::Database;
+use super::exchange::job_json;
+use super::rows::{number, saturated, uuid};
+use super::step::{Step, step};
+
+const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6)";
+const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";
+const CHILD: &str =
+    "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+const SIGNAL: &str = "SELECT meshwork.solo_signal($1, $2, $3, $4, $5, $6)";
+
+/// A request for which there may be such a call.
+pub(super) enum Solo {
+    /// A step that changes nothing else about its flow.
+    Step(SaveStep),
+    Signal(PostSignal),
+}
+
+impl Solo {
+    /// Returns the call. Its result is the response of `meshwork.post`, or null if that has to be called.
+    pub(super) fn call<'a>(
+        &'a self,
+        database: &Database,
+        lock_ms: i32,
+        claimant: Option<&'a Claimant>,
+    ) -> Option<Step<'a>> {
+        let epoch = database.epoch();
+        let it = match self {
+            Self::Step(step) => step,
+            Self::Signal(PostSignal { to, signal, id, payload, .. }) => {
+                let Receiver::Job { job } = to else { return None };
+                return Some(step!(
+                    SIGNAL,
+                    epoch,
+                    lock_ms,
+                    uuid(job),
+                    signal.as_str(),
+                    &**id,
+                    &**payload
+                ));
+            }
+        };
+        let (flow, token, name) = (uuid(&it.claim.job), number(it.claim.token.0), &*it.name);
+        Some(match (&it.value, &it.jobs[..]) {
+            (StepValue::Result(json), []) => {
+                step!(STEP, epoch, lock_ms, flow, token, name, &**json)
+            }
+            (StepValue::Wait { sources, timeout_ms, room }, []) => {
+                let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));
+                step!(
+                    WAIT,
+                    epoch,
+                    lock_ms,
+                    flow,
+                    token,
+                    name,
+                    Source::join(sources),
+                    timeout_ms,
+                    room
+                )
+            }
+            (StepValue::Result(json), [child]) => {
+                let claimant = claimant.filter(|_| !database.state().is_limited)?;
+                step!(
+                    CHILD,
+                    epoch,
+                    lock_ms,
+                    flow,
+                    token,
+                    name,
+                    &**json,
+                    claimant.node.as_str(),
+                    claimant.generation,
+                    claimant.stamp + 1,
+                    uuid(&child.spec.id),
+                    job_json(child),
+                    &*child.spec.arguments,
+                    claimant.starts?,
+                    it.tie == Tie::Attached,
+                )
+            }
+            _ => return None,
+        })
+    }
+}

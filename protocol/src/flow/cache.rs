@@ -1,0 +1,128 @@
+//! Keeps the steps of the flows that a node has resumed lately, so that it reads only their
+//! [changes](crate::store::resume) next time.
+//!
+//! The cache has only what the store has returned, and never what an attempt believes it has written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::notes::may_forget;
+use crate::id::{FencingToken, JobId};
+use crate::job::ClaimedJob;
+use crate::store::StepRecord;
+use crate::store::limits::{CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
+use crate::store::resume::{FlowChanges, ResumeFlow};
+use crate::store::runs::StoredFlow;
+
+/// The memory that a step takes apart from its texts.
+const STEP_BYTES: usize = 256;
+
+/// A flow as of one read. The default knows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KnownFlow {
+    /// The flow, with all its steps.
+    pub flow: StoredFlow,
+    /// The names of its quiet waits.
+    pub quiet: BTreeSet<Arc<str>>,
+    token: Option<FencingToken>,
+    now_ms: u64,
+}
+
+impl KnownFlow {
+    /// Returns the request for what is missing.
+    pub fn request(&self, job: JobId) -> ResumeFlow {
+        ResumeFlow { job, known: self.token.map(|token| (self.flow.run, token)) }
+    }
+
+    /// Adds the response to that request, which was sent under `token`. Returns `false` if another
+    /// request has to follow, because steps were deleted.
+    pub fn update(&mut self, token: FencingToken, changes: FlowChanges) -> bool {
+        let FlowChanges { mut flow, is_partial, now_ms, quiet } = changes;
+        let earlier = std::mem::take(self);
+        if is_partial {
+            if flow.steps.iter().any(may_forget) {
+                return false;
+            }
+            let mut steps = earlier.flow.steps;
+            for left in
+                steps.iter_mut().filter_map(|it| it.wakes_in.as_mut()).filter(|it| !it.is_zero())
+            {
+                let deadline = *left + Duration::from_millis(earlier.now_ms);
+                *left = deadline.saturating_sub(Duration::from_millis(now_ms));
+            }
+            let positions: BTreeMap<_, _> =
+                steps.iter().map(|it| it.name.clone()).zip(0_usize..).collect();
+            self.quiet = earlier.quiet;
+            for step in flow.steps {
+                self.quiet.remove(&step.name);
+                match positions.get(&step.name) {
+                    Some(&position) => steps[position] = step,
+                    None => steps.push(step),
+                }
+            }
+            flow.steps = steps;
+        }
+        self.quiet.extend(quiet);
+        (self.flow, self.token, self.now_ms) = (flow, Some(token), now_ms);
+        true
+    }
+
+    fn bytes(&self) -> usize {
+        let bytes = |step: &StepRecord| {
+            let sources: usize = step.awaits.iter().map(String::len).sum();
+            STEP_BYTES + step.name.len() + step.result.as_deref().map_or(0, str::len) + sources
+        };
+        self.flow.steps.iter().map(bytes).sum()
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    known: KnownFlow,
+    /// Distinguishes the job from a deleted one with the same id.
+    enqueued_ms: u64,
+    turn: u64,
+}
+
+/// The flows that a node keeps. Beyond [`FLOW_CACHE_BYTES_MAX`], it drops the least recently used.
+#[derive(Debug, Default)]
+pub struct FlowCache {
+    entries: BTreeMap<JobId, Entry>,
+    by_turn: BTreeMap<u64, JobId>,
+    bytes: usize,
+}
+
+impl FlowCache {
+    /// Removes and returns what an earlier attempt of `job` has read.
+    pub fn take(&mut self, job: &ClaimedJob) -> KnownFlow {
+        let is_earlier =
+            |it: &Entry| it.enqueued_ms == job.spec.enqueued_ms && it.known.token < Some(job.token);
+        self.remove(job.spec.id).filter(is_earlier).map(|it| it.known).unwrap_or_default()
+    }
+
+    /// Keeps what this attempt has read.
+    pub fn keep(&mut self, job: &ClaimedJob, known: &KnownFlow) {
+        self.remove(job.spec.id);
+        if known.flow.steps.len() < CACHED_STEPS_MIN {
+            return;
+        }
+        let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.by_turn.insert(turn, job.spec.id);
+        let entry = Entry { known: known.clone(), enqueued_ms: job.spec.enqueued_ms, turn };
+        self.entries.insert(job.spec.id, entry);
+        self.bytes += known.bytes();
+        while self.bytes > FLOW_CACHE_BYTES_MAX
+            && let Some((_, oldest)) = self.by_turn.pop_first()
+        {
+            self.remove(oldest);
+        }
+    }
+
+    fn remove(&mut self, job: JobId) -> Option<Entry> {
+        let entry = self.entries.remove(&job)?;
+        self.by_turn.remove(&entry.turn);
+        self.bytes -= entry.known.bytes();
+        Some(entry)
+    }
+}

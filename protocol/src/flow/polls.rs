@@ -1,0 +1,92 @@
+//! Decides which waits can do without their first poll.
+//!
+//! - A [quiet](crate::store::resume) wait is polled only after a hint, or at its deadline.
+//! - A wait for children that have only just been started is *postponed*, so that one poll usually both
+//!   stores and answers it. Until then the store does not know the wait. If the flow is suspended
+//!   meanwhile, it wakes by itself when the poll is due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::cache::KnownFlow;
+use crate::store::StepRecord;
+use crate::store::limits::{FIRST_POLL_DELAY, WAIT_SNOOZE};
+use crate::store::mailbox::Source;
+use crate::time::Instant;
+
+/// What an attempt knows about the sources that are not ready, by their [digests](Source::digest).
+#[derive(Debug, Default)]
+pub struct Polls {
+    /// The quiet waits that the handler has not reached.
+    quiet: BTreeMap<Arc<str>, StepRecord>,
+    /// Their sources, unless a hint has named them since.
+    unready: BTreeSet<u32>,
+    /// When the first poll is due for the children that this attempt has started.
+    children: BTreeMap<u32, Instant>,
+    /// One source of each postponed wait.
+    postponed: BTreeMap<Arc<str>, u32>,
+    needs_hold: bool,
+}
+
+impl Polls {
+    /// Creates the state of a resumed attempt. A job with a serial key polls its first wait in any
+    /// case, because that [takes its hold](crate::store::SaveStep::takes_hold).
+    pub fn new(known: &KnownFlow, is_serial: bool) -> Self {
+        let quiet = known.flow.steps.iter().filter(|step| known.quiet.contains(&step.name));
+        let sources = quiet.clone().flat_map(|step| &step.awaits);
+        Self {
+            unready: sources.map(|source| Source(source.clone()).digest()).collect(),
+            quiet: quiet.map(|step| (step.name.clone(), step.clone())).collect(),
+            needs_hold: is_serial,
+            ..Self::default()
+        }
+    }
+
+    /// Notes that the attempt is about to start children, and will get their hint.
+    pub fn starting(&mut self, now: Instant, children: &Source) {
+        self.children.insert(children.digest(), now + FIRST_POLL_DELAY);
+    }
+
+    /// Notes that a source may be ready.
+    pub fn hint(&mut self, digest: u32) {
+        self.unready.remove(&digest);
+        self.children.remove(&digest);
+    }
+
+    /// Returns how long a wait that the handler has just reached needs no poll, unless it gets a hint.
+    pub fn delay(
+        &mut self,
+        now: Instant,
+        name: &str,
+        sources: &[Source],
+        has_timeout: bool,
+    ) -> Duration {
+        if let Some(stored) = self.quiet.remove(name) {
+            let is_quiet = !std::mem::take(&mut self.needs_hold)
+                && sources.iter().map(|it| &it.0).eq(&stored.awaits)
+                && sources.iter().all(|it| self.unready.contains(&it.digest()));
+            let left = stored.wakes_in.unwrap_or(WAIT_SNOOZE);
+            return if is_quiet {
+                left.saturating_sub(now.saturating_since(Instant::ZERO))
+            } else {
+                Duration::ZERO
+            };
+        }
+        // A timeout counts from the first poll.
+        let due = sources.iter().map(|it| self.children.get(&it.digest())).min().flatten();
+        let Some(due) = due.filter(|_| !has_timeout) else { return Duration::ZERO };
+        self.postponed.insert(name.into(), sources[0].digest());
+        due.saturating_since(now)
+    }
+
+    /// Notes that a wait is about to be polled.
+    pub fn polling(&mut self, name: &str) {
+        self.postponed.remove(name);
+    }
+
+    /// Returns the hints that make the postponed waits poll, for a flow that cannot stay in memory.
+    pub fn take_postponed(&mut self) -> Vec<u32> {
+        std::mem::take(&mut self.postponed).into_values().collect()
+    }
+}

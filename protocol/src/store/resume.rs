@@ -1,0 +1,51 @@
+//! The request by which an attempt reads only what has changed since an earlier one.
+//!
+//! Each step carries the fencing token that its job had when the step last changed. A node that has
+//! [kept](crate::flow::cache) the steps which it read under some token needs only those with that token
+//! or a higher one.
+//!
+//! An open wait becomes *quiet* when a later attempt than the one that last changed it polls it in vain.
+//! Further attempts need not poll it before its deadline. When one of its sources becomes ready, the
+//! store *rouses* it: the wait stops being quiet, and counts as polled under the job's current token. It
+//! therefore [wakes](super::mailbox) the job, but at most once if the handler no longer reaches it.
+//! After a rewind no wait is quiet.
+
+use std::sync::Arc;
+
+use super::requests::Request;
+use super::runs::StoredFlow;
+use crate::id::{FencingToken, JobId};
+
+/// Reads what an attempt needs to resume a flow.
+#[derive(Clone, Debug)]
+pub struct ResumeFlow {
+    /// The job.
+    pub job: JobId,
+    /// The run whose steps the caller has, and the token under which it has read them.
+    pub known: Option<(u32, FencingToken)>,
+}
+
+impl ResumeFlow {
+    /// Returns the lowest token of the steps to read from a flow in `run`, or `None` for all steps.
+    pub fn since(&self, run: u32) -> Option<FencingToken> {
+        self.known.filter(|(known, _)| *known == run).map(|(_, token)| token)
+    }
+}
+
+impl Request for ResumeFlow {
+    /// The default, if the job is unknown.
+    type Response = FlowChanges;
+}
+
+/// The response to a [`ResumeFlow`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FlowChanges {
+    /// The flow.
+    pub flow: StoredFlow,
+    /// Whether `flow` has only the changed steps. A store that may have lost commits returns all.
+    pub is_partial: bool,
+    /// The store's monotonic clock, from which the remaining times of the steps count.
+    pub now_ms: u64,
+    /// The names of the quiet waits among the steps of `flow`, in any order.
+    pub quiet: Vec<Arc<str>>,
+}

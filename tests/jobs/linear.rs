@@ -1,0 +1,234 @@
+//! Counts what flows ask of the store. A shared store sends no hints, so every wait suspends its flow.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::task::Poll;
+use std::time::Duration;
+
+use actix::{Actor, ResponseFuture};
+use meshwork::prelude::*;
+use meshwork::{JobState, SendSignal};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::{Call, StoreHandle};
+use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
+use meshwork_protocol::flow::polls::Polls;
+use meshwork_protocol::id::FencingToken;
+use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
+use meshwork_protocol::store::limits::{FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX};
+use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};
+use meshwork_protocol::time::Instant;
+use meshwork_test_support::stores::spec;
+use meshwork_test_support::wait::eventually;
+
+use super::waits::{Flow, HOUR, Log, Paid, node, note};
+
+#[derive(Debug, Default)]
+struct Counts {
+    wakes: AtomicUsize,
+    steps_read: AtomicUsize,
+    writes: AtomicUsize,
+    claiming_steps: AtomicUsize,
+}
+
+/// Passes the requests of flows on to a store.
+struct Meter(StoreHandle, Arc<Counts>);
+
+impl Actor for Meter {
+    type Context = actix::Context<Self>;
+}
+
+impl actix::Handler<Call<SaveStep>> for Meter {
+    type Result = ResponseFuture<StoreResult<Saved>>;
+
+    fn handle(&mut self, Call(step): Call<SaveStep>, _: &mut Self::Context) -> Self::Result {
+        self.1.writes.fetch_add(1, SeqCst);
+        self.1.claiming_steps.fetch_add(usize::from(step.owner.is_some()), SeqCst);
+        Box::pin(self.0.call(step))
+    }
+}
+
+impl actix::Handler<Call<ResumeFlow>> for Meter {
+    type Result = ResponseFuture<StoreResult<FlowChanges>>;
+
+    fn handle(&mut self, Call(read): Call<ResumeFlow>, _: &mut Self::Context) -> Self::Result {
+        let (read, counts) = (self.0.call(read), self.1.clone());
+        Box::pin(async move {
+            let changes = read.await?;
+            counts.steps_read.fetch_add(changes.flow.steps.len(), SeqCst);
+            counts.wakes.fetch_add(1, SeqCst);
+            Ok(changes)
+        })
+    }
+}
+
+struct Rig {
+    mesh: Mesh,
+    store: StoreHandle,
+    ticket: Ticket<Flow>,
+    counts: Arc<Counts>,
+}
+
+impl Rig {
+    async fn start<F>(flow: impl Fn(JobContext) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, JobError>> + 'static,
+    {
+        let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+        let counts = Arc::<Counts>::default();
+        let meter = Meter(store.clone(), counts.clone()).start();
+        (store.save_step, store.resume_flow) = (meter.clone().recipient(), meter.recipient());
+        let node = node("a", &Log::default(), flow).store(Store::shared(store.clone()));
+        let mesh = node
+            .poll_interval(Duration::from_millis(10))
+            .protocol_period(Duration::from_millis(20))
+            .start()
+            .await
+            .unwrap();
+        let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
+        Self { mesh, store, ticket, counts }
+    }
+
+    async fn suspended_after(&self, wakes: usize) {
+        eventually("the flow is suspended", async || {
+            let lookup = Lookup { jobs: vec![self.ticket.id()] };
+            self.counts.wakes.load(SeqCst) == wakes
+                && self.store.call(lookup).await.unwrap()[0].state == JobState::Scheduled
+        })
+        .await;
+    }
+
+    async fn finish(self) -> Arc<Counts> {
+        self.mesh.outcome(&self.ticket).await.unwrap().into_result().unwrap();
+        self.mesh.shutdown(Duration::from_secs(1)).await;
+        self.counts
+    }
+}
+
+#[actix::test]
+async fn reads_and_writes_grow_linearly_with_the_length_of_a_flow() {
+    for length in [25, 100] {
+        let rig = Rig::start(move |cx| async move {
+            for n in 0..length {
+                let paid = cx.receive::<Paid>(&n.to_string(), HOUR).await?;
+                assert_eq!(paid.unwrap().0, n as u64);
+            }
+            Ok(String::new())
+        })
+        .await;
+        for n in 0..length {
+            rig.suspended_after(n).await;
+            rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(n as u64))).await.unwrap();
+        }
+        let counts = rig.finish().await;
+        assert_eq!(counts.writes.load(SeqCst), 2 * length);
+        assert!(counts.steps_read.load(SeqCst) <= 3 * length, "{counts:?}");
+    }
+}
+
+#[actix::test]
+async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
+    for width in [25, 100] {
+        let ids = Log::default();
+        let log = ids.clone();
+        let rig = Rig::start(move |cx| {
+            let log = log.clone();
+            async move {
+                let branch = async |n: usize| {
+                    let child = cx
+                        .start_child(&format!("c{n}"), note("late").run_after(HOUR))
+                        .await
+                        .unwrap();
+                    log.add(&child.ticket().id().to_string());
+                    let _cancelled = cx.outcome(&format!("w{n}"), &child).await.unwrap();
+                };
+                // A wide `join_all` would put off each suspension.
+                let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
+                poll_fn(|task| {
+                    branches.retain_mut(|it| it.as_mut().poll(task).is_pending());
+                    if branches.is_empty() { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+                })
+                .await
+            }
+        })
+        .await;
+        rig.suspended_after(0).await;
+        let mut children = ids.take();
+        fastrand::Rng::with_seed(1).shuffle(&mut children);
+        for (n, child) in children.iter().enumerate() {
+            rig.suspended_after(n).await;
+            ids.take();
+            rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
+        }
+        // A child takes one step, three polls and up to two batches of notes.
+        let counts = rig.finish().await;
+        assert!(counts.writes.load(SeqCst) <= 6 * width, "{counts:?}");
+        assert!(counts.steps_read.load(SeqCst) <= 7 * width, "{counts:?}");
+    }
+}
+
+#[actix::test]
+async fn a_node_with_room_claims_children_with_their_step() {
+    let rig = Rig::start(|cx| async move {
+        let child = cx.start_child("child", note("soon")).await?;
+        cx.outcome("outcome", &child).await?.into_result().map_err(JobError::permanent)
+    });
+    assert_eq!(rig.await.finish().await.claiming_steps.load(SeqCst), 1);
+}
+
+#[test]
+fn the_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
+    let job = |spec: JobSpec, token| ClaimedJob {
+        spec: spec.into(),
+        token: FencingToken(token),
+        attempt: 1,
+        due_for: Duration::ZERO,
+        started_in: None,
+        is_suspect: false,
+        permit: Permit::None,
+        has_steps: true,
+    };
+    let (mut cache, mut known, mut changes) =
+        (FlowCache::default(), KnownFlow::default(), FlowChanges::default());
+    let result = "0".repeat(FLOW_CACHE_BYTES_MAX / 45).into();
+    changes.flow.steps = vec![StepRecord::new("step".into(), 1, 0, Some(result), None); 10];
+    known.update(FencingToken(2), changes);
+    for n in [1, 2, 3, 4, 1, 5] {
+        cache.keep(&job(spec(n), 2), &known);
+    }
+    let namesake = JobSpec { enqueued_ms: spec(4).enqueued_ms + 1, ..spec(4) };
+    let jobs =
+        [job(spec(1), 3), job(spec(2), 3), job(spec(3), 2), job(namesake, 3), job(spec(5), 9)];
+    assert_eq!(jobs.map(|job| cache.take(&job).flow.steps.len()), [10, 0, 0, 0, 10]);
+}
+
+#[test]
+fn a_wait_is_polled_at_once_unless_its_sources_are_known_not_to_be_ready() {
+    let (now, mut known) = (Instant::ZERO, KnownFlow::default());
+    let source = |text: &str| Source(text.into());
+    for name in ["a", "b", "c", "d"] {
+        let wait = StepRecord::new(name.into(), 1, 0, None, Some(3_600_000));
+        known.flow.steps.push(wait.awaiting(Some(name)));
+        known.quiet.insert(name.into());
+    }
+    let mut polls = Polls::new(&known, true);
+    polls.starting(now, &source("new"));
+    polls.starting(now, &source("b"));
+    polls.hint(source("b").digest());
+    for (why, name, sources, has_timeout, delay) in [
+        ("takes the hold", "a", &["a"][..], true, Duration::ZERO),
+        ("hinted", "b", &["b"], true, Duration::ZERO),
+        ("other sources", "c", &["d"], true, Duration::ZERO),
+        ("quiet", "d", &["d"], true, HOUR),
+        ("new children", "e", &["new"], false, FIRST_POLL_DELAY),
+        ("a timeout", "f", &["new"], true, Duration::ZERO),
+        ("finished children", "g", &["new", "b"], false, Duration::ZERO),
+    ] {
+        let sources: Vec<_> = sources.iter().copied().map(source).collect();
+        assert_eq!(polls.delay(now, name, &sources, has_timeout), delay, "{why}");
+    }
+    assert_eq!(polls.take_postponed(), [source("new").digest()]);
+}

@@ -1,0 +1,140 @@
+//! What spares a flow requests: claimed children, quiet waits and reads of changes.
+
+use meshwork_protocol::flow::cache::KnownFlow;
+use meshwork_protocol::id::{FencingToken, Owner};
+use meshwork_protocol::job::{JobSpec, JobState};
+use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::runs::Rewind;
+use meshwork_protocol::store::*;
+
+use super::fixtures::*;
+use super::flow_fixtures::*;
+use crate::stores::*;
+
+async fn whole(t: &Subject) -> FlowChanges {
+    ask(&t.store, ResumeFlow { job: id(1), known: None }).await.unwrap()
+}
+
+async fn run_now(t: &Subject) {
+    ask(&t.store, RunNow { jobs: vec![id(1)], only_halted: false }).await.unwrap();
+}
+
+pub(super) async fn a_step_claims_its_children_unless_something_holds_them_back(t: Subject) {
+    let a = running(&t).await;
+    let save = async |name: &str, by: &Owner, jobs: Vec<NewJob>| {
+        let step = SaveStep::new(claim(1, 1), name, StepValue::Result("0".into()));
+        ask(&t.store, SaveStep { jobs, owner: Some(by.clone()), ..step }).await.unwrap()
+    };
+    let eager = |job: JobSpec| NewJob { claim: true, start: true, ..unclaimed(job, "a") };
+    let (started, held) = (Inserted::Started(FencingToken(1)), Inserted::Claimed(FencingToken(1)));
+    assert_eq!(save("one", &a, vec![eager(spec(2))]).await, Saved::Claimed(vec![started]));
+    assert_eq!(save("one", &a, vec![eager(spec(2))]).await, Saved::Stored);
+    let mixed = vec![claimed(3, &a), unclaimed(spec(4), "a"), eager(spec(5))];
+    assert_eq!(
+        save("mixed", &a, mixed).await,
+        Saved::Claimed(vec![held, Inserted::Unclaimed, started])
+    );
+    assert_eq!(save("no lease", &owner("a", 9), vec![eager(spec(6))]).await, Saved::Stored);
+    assert_eq!(save("serial", &a, vec![eager(serial(7, "s"))]).await, Saved::Stored);
+    assert_eq!(run(&t, &a).await, [4, 6, 7].map(id));
+
+    let (target, limit) = (LimitTarget::queue("mail"), Some(Limit::new().concurrency(1)));
+    ask(&t.store, SetLimit { target, limit, is_default: false }).await.unwrap();
+    assert_eq!(save("also limited", &a, vec![eager(in_queue(8, "mail"))]).await, Saved::Stored);
+    assert_eq!(save("free", &a, vec![eager(spec(11))]).await, Saved::Claimed(vec![started]));
+    let jobs = vec![eager(in_queue(9, "mail")), eager(in_queue(12, "mail"))];
+    assert_eq!(save("limited", &a, jobs).await, Saved::Stored);
+    assert_eq!(run(&t, &a).await, [id(8)]);
+    set_paused(&t, "default", true).await;
+    assert_eq!(save("paused", &a, vec![eager(spec(10))]).await, Saved::Stored);
+
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    let outcome = poll(&t, claim(1, 1), "w", &["children one"], None).await;
+    assert_eq!(outcome, answered("children one", r#"{"succeeded":2}"#));
+    snooze(&t, claim(1, 1)).await;
+    cancel(&t, [1]).await;
+    assert_eq!(state(&t.store, 3).await, JobState::Cancelled);
+    assert!(renew(&t.store, &a).await.unwrap().contains(&claim(5, 1)));
+}
+
+pub(super) async fn a_quiet_wait_wakes_its_job_once_without_another_poll(t: Subject) {
+    let a = running(&t).await;
+    tie(&t, claim(1, 1), "c", Tie::Attached, vec![spec(2), spec(3)]).await;
+    run(&t, &a).await;
+    let waits: [&[&str]; 3] = [&["signal a"], &["signal x", "signal b"], &["children c"]];
+    for (token, quiet) in [(1, 0), (2, 3)] {
+        for sources in waits {
+            poll(&t, claim(1, token), sources[0], sources, None).await;
+        }
+        assert_eq!(whole(&t).await.quiet.len(), quiet);
+        snooze(&t, claim(1, token)).await;
+        run_now(&t).await;
+        assert_eq!(run(&t, &a).await, [id(1)]);
+    }
+    send(&t, "a", 1).await;
+    snooze(&t, claim(1, 3)).await;
+    assert_eq!(run(&t, &a).await, [id(1)], "an arrival before the snooze");
+    snooze(&t, claim(1, 4)).await;
+    send(&t, "a", 2).await;
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    assert_eq!(run(&t, &a).await, []);
+    finish(&t.store, vec![succeeded(3, 1)]).await;
+    assert_eq!(run(&t, &a).await, [id(1)], "the last child");
+    let changes = ResumeFlow { job: id(1), known: Some((1, FencingToken(4))) };
+    let steps = ask(&t.store, changes).await.unwrap().flow.steps;
+    assert_eq!(steps.iter().map(|it| &*it.name).collect::<Vec<_>>(), ["children c"]);
+    snooze(&t, claim(1, 5)).await;
+    send(&t, "b", 3).await;
+    assert_eq!(run(&t, &a).await, [id(1)], "the second source");
+    assert!(whole(&t).await.quiet.is_empty());
+}
+
+/// Three nodes take turns at a flow that changes in every possible way.
+pub(super) async fn changes_add_up_to_the_whole_flow(t: Subject) {
+    let (a, mut rng) = (running(&t).await, fastrand::Rng::with_seed(67));
+    let (mut nodes, mut held) = (<[KnownFlow; 3]>::default(), claim(1, 1));
+    for round in 0..120 {
+        for _ in 0..4 {
+            let n = rng.u64(..6);
+            let (name, source) = (format!("w{n}"), format!("signal s{}", n % 4));
+            let result = |json: String| StepValue::Result(json.into());
+            let step = match rng.u8(..12) {
+                0 => SaveStep::new(held, &format!("r{round}"), result(n.to_string())),
+                1 => SaveStep::new(held, &format!("z{round}"), StepValue::SleepMs(20 * n)),
+                2 => {
+                    let note = result(format!(r#"[{{"reopened":{{"step":"{name}"}}}}]"#));
+                    let notes = SaveStep::new(held, &format!("\u{1}notes {round} {n}"), note);
+                    SaveStep { forgets: vec![name.into()], ..notes }
+                }
+                _ => SaveStep::new(held, &name, wait(&[&source], (n < 2).then_some(90), 99)),
+            };
+            ask(&t.store, step).await.unwrap();
+        }
+        snooze(&t, held).await;
+        t.clock.advance(rng.u32(..5) * MS);
+        let flow = whole(&t).await.flow;
+        match (rng.u8(..16), rng.choice(&flow.steps)) {
+            (0, Some(step)) => {
+                ask(&t.store, Rewind { job: id(1), run: flow.run, from: step.name.clone() })
+                    .await
+                    .unwrap();
+            }
+            (n @ 1..5, _) => _ = send(&t, &format!("s{}", n % 4), round).await,
+            _ => {}
+        }
+        run_now(&t).await;
+        held = claim_due(&t.store, &a, 1).await[0].claim();
+        start(&t.store, &a, vec![held]).await;
+
+        let (known, mut expected) = (&mut nodes[rng.usize(..3)], KnownFlow::default());
+        while !known.update(held.token, ask(&t.store, known.request(id(1))).await.unwrap()) {}
+        assert!(expected.update(held.token, whole(&t).await));
+        assert_eq!(*known, expected, "round {round}");
+        let unread = pending(&t).await;
+        for wait in known.flow.steps.iter().filter(|it| known.quiet.contains(&it.name)) {
+            assert!(!unread.iter().any(|it| it.starts_with(&wait.awaits[0])), "round {round}");
+        }
+    }
+}
