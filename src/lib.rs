@@ -116,6 +116,8 @@ mod job_pages {
     struct Handlers;
     #[doc = include_str!("../docs/jobs/batches.md")]
     struct Batches;
+    #[doc = include_str!("../docs/jobs/batch-handlers.md")]
+    struct BatchHandlers;
     #[doc = include_str!("../docs/jobs/flows.md")]
     struct Flows;
     #[doc = include_str!("../docs/jobs/long-flows.md")]
@@ -203,7 +205,7 @@ pub use handler::prerequisites::{EndedJob, Prerequisites};
 pub use handler::steps::family::{Child, Children};
 #[cfg(feature = "postgres")]
 pub use handler::steps::transaction::{StepRecorder, StepStatement};
-pub use handler::steps::waits::FirstOf;
+pub use handler::steps::waits::{FirstOf, SendFirstOf};
 #[cfg(feature = "postgres")]
 pub use handler::transaction::PgTransaction;
 pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};

@@ -169,6 +169,12 @@ impl Terms {
         !at_most_once && unique.is_none() && expires.is_none() && after.is_none()
     }
 
+    /// Whether a batch handler's job may wait for a chunk to fill. A serial key forms its own chunks, and
+    /// a failed chunk may run a job twice.
+    pub fn may_be_gathered(&self) -> bool {
+        !self.at_most_once && self.serial.is_none()
+    }
+
     /// Returns `true` if other jobs of the same serial or debounce key wait while this job runs.
     pub fn is_exclusive(&self) -> bool {
         self.serial.is_some() || self.debounce.is_some()
@@ -326,14 +332,6 @@ impl ClaimedJob {
     /// job starts, and only a [`Start`](crate::store::Start) checks an expiry.
     pub fn may_start_at_once(&self) -> bool {
         !self.is_suspect && !self.spec.terms.at_most_once && self.spec.terms.expires.is_none()
-    }
-
-    /// Whether the job may share a chunk that the executor gathers. A serial key forms its own chunks, and
-    /// a failed chunk may run a job twice.
-    pub fn may_be_gathered(&self, is_turn: bool) -> bool {
-        !self.is_suspect
-            && !self.spec.terms.at_most_once
-            && (is_turn || self.spec.terms.serial.is_none())
     }
 
     /// Whether the job gets a call of its own after a call with other jobs has ended with `shared`.

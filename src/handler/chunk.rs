@@ -21,9 +21,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
-use super::{DataType, JobContext, JobError, arguments, end_of};
+use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 
 /// How long a call waits for an attempt that middleware delays or refuses. A late one gets the next call.
+/// The wait restarts with each arrival, so that a busy CPU does not split a large chunk.
 const MEETING_WAIT: Duration = Duration::from_millis(50);
 
 /// The jobs of one call of a batch handler, each with its context. They have the same tenant.
@@ -104,10 +105,10 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
                 Self { handler: self.handler.clone(), options: self.options.clone(), ..*self };
             let call = async move {
                 let mut members = Vec::new();
-                let all = async {
-                    while members.len() < len && arrivals.recv_many(&mut members, len).await > 0 {}
-                };
-                let _ = actix_rt::time::timeout(MEETING_WAIT, all).await;
+                while members.len() < len {
+                    let next = arrivals.recv_many(&mut members, len);
+                    let Ok(1..) = actix_rt::time::timeout(MEETING_WAIT, next).await else { break };
+                }
                 drop(door);
                 members.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
                 runner.serve(members).await;
@@ -175,9 +176,12 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         let Some(first) = jobs.first().map(|(_, cx)| cx.clone()) else { return Ok(Vec::new()) };
         let limit = jobs.iter().filter_map(|(_, cx)| self.options.limit(&cx.0.job.spec)).min();
         let (count, limit) = (jobs.len(), limit.unwrap_or(Duration::MAX));
+        let contexts: Vec<_> = jobs.iter().map(|(_, cx)| cx.clone()).collect();
         let call = Guarded::new(async {
             let results = self.handler.call(jobs, &first).await.map_err(JobError::into_end)?;
-            Ok(results.into_iter().map(end_of::<J>).collect::<Vec<_>>())
+            // Surplus results are kept, so that they are reported below.
+            let results = contexts.iter().cycle().zip(results);
+            Ok(results.map(|(cx, result)| checked_end_of::<J>(cx, result)).collect::<Vec<_>>())
         });
         let returned = actix_rt::time::timeout(limit, call).await;
         match returned

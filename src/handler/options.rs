@@ -127,7 +127,8 @@ impl JobOptions {
     /// jobs of one tenant, or the first of them has waited there for `max_wait`.
     ///
     /// The limits are 1 to 1,024 jobs and 60 s, and the defaults are 100 jobs and 100 ms. A call also has at
-    /// most about 4 MiB of arguments. Other handlers ignore this option.
+    /// most about 4 MiB of arguments. Jobs under a mesh-wide limit wait for at most 1 s, because they hold
+    /// its places. The jobs start only when the wait is over. Other handlers ignore this option.
     #[must_use]
     pub fn chunk(mut self, max_jobs: usize, max_wait: Duration) -> Self {
         self.chunk = ChunkRule { max_jobs, max_wait, is_of_turns: false };
@@ -189,7 +190,8 @@ impl JobOptions {
 
     /// Limits how many jobs of this type run concurrently on each node. Must be at least 1.
     ///
-    /// By default, only the node's number of [`slots`](crate::MeshBuilder::slots) limits them.
+    /// By default, only the node's number of [`slots`](crate::MeshBuilder::slots) limits them. For a batch
+    /// handler, it counts each job in a filling or running chunk.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.limits.concurrency = Some(jobs);

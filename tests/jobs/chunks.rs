@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use meshwork::prelude::*;
-use meshwork::{Chunk, ChunkResult, Limit, LimitTarget};
+use meshwork::{Chunk, ChunkResult, JobState, Limit, LimitTarget, MeshBuilder, TenantOptions};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
-use crate::waits::{HOUR, Log};
+use crate::waits::{HOUR, Log, shared_store};
 
 #[derive(Serialize, Deserialize)]
 struct Word(String);
@@ -52,8 +52,12 @@ async fn echo(jobs: Chunk<Word>, log: Data<Log>) -> ChunkResult<Word> {
 }
 
 async fn start(options: JobOptions) -> (Mesh, Log) {
+    start_node(Mesh::builder("a"), options).await
+}
+
+async fn start_node(node: MeshBuilder, options: JobOptions) -> (Mesh, Log) {
     let log = Log::default();
-    let node = Mesh::builder("a").bind("127.0.0.1:0").slots(1).data(log.clone());
+    let node = node.bind("127.0.0.1:0").slots(1).data(log.clone());
     (node.job_chunked(echo, options).job(async |Single| Ok(())).start().await.unwrap(), log)
 }
 
@@ -80,7 +84,8 @@ async fn one_bad_job_fails_alone() {
 
 #[actix::test]
 async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_jobs() {
-    let (mesh, log) = start(JobOptions::new().chunk(3, HOUR / 60)).await;
+    // The cancelled job still counts towards the size, because only its start shows that it is gone.
+    let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
     let early = mesh.enqueue(word("early")).await.unwrap();
     let late = mesh.enqueue(word("cancel")).await.unwrap();
     mesh.enqueue(word("other").tenant("acme")).await.unwrap();
@@ -108,4 +113,57 @@ async fn time_bytes_and_limits_close_a_chunk() {
         let sizes: Vec<_> = log.take().iter().map(|call| call.split(' ').count()).collect();
         assert!(sizes.iter().sum::<usize>() == 5 && sizes.iter().all(|it| *it <= max), "{sizes:?}");
     }
+}
+
+/// Waits until a job has this state, and checks that it has used no attempt.
+async fn await_unstarted(mesh: &Mesh, job: &Ticket<Word>, state: JobState) {
+    eventually("the job has the state", async || {
+        let row = mesh.lookup(vec![job.id()]).await.unwrap().remove(0);
+        assert_eq!(row.attempts, 0);
+        row.state == state
+    })
+    .await;
+}
+
+#[actix::test]
+async fn a_chunk_is_one_slot_of_its_queue_and_tenant() {
+    let node =
+        Mesh::builder("a").queue_slots("default", 1).tenants(TenantOptions::new().concurrency(1));
+    let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
+    mesh.enqueue(word("a")).await.unwrap();
+    mesh.call(Enqueue::new(&Single)).await.unwrap();
+    run(&mesh, &["a"; 199].map(word)).await;
+    assert_eq!(log.take(), vec![["a"; 100].join(" "); 2]);
+}
+
+#[actix::test]
+async fn a_job_in_a_filling_chunk_can_expire_be_paused_and_be_retried() {
+    let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
+    let paused = mesh.enqueue(word("paused").queue("mail")).await.unwrap();
+    let retried = mesh.enqueue(word("retried")).await.unwrap();
+    let expired =
+        mesh.enqueue(word("expired").expires_in(Duration::from_millis(200))).await.unwrap();
+    await_unstarted(&mesh, &paused, JobState::Claimed).await;
+    mesh.pause_queue("mail").await.unwrap();
+    mesh.cancel(&retried).await.unwrap();
+    assert!(mesh.retry(&retried).await.unwrap());
+    await_unstarted(&mesh, &retried, JobState::Claimed).await;
+    assert_eq!(mesh.outcome(&expired).await, Ok(Outcome::Expired));
+    assert_eq!(run(&mesh, &[word("a")]).await, "a");
+    assert_eq!(log.take(), ["retried a"]);
+    await_unstarted(&mesh, &paused, JobState::Queued).await;
+}
+
+#[actix::test]
+async fn a_shutdown_returns_a_filling_chunk_unstarted() {
+    let (store, options) = (shared_store(), JobOptions::new().chunk(2, HOUR / 60));
+    let (first, _) = start_node(Mesh::builder("a").store(store.clone()), options.clone()).await;
+    let job = first.enqueue(word("a")).await.unwrap();
+    first.call(Enqueue::new(&Single)).await.unwrap();
+    await_unstarted(&first, &job, JobState::Claimed).await;
+    first.shutdown(HOUR).await;
+    let (second, log) = start_node(Mesh::builder("b").store(store), options).await;
+    await_unstarted(&second, &job, JobState::Claimed).await;
+    assert_eq!(run(&second, &[word("a")]).await, "a");
+    assert_eq!(log.take(), ["a a"]);
 }

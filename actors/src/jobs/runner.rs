@@ -91,7 +91,7 @@ pub trait Runner: Send + Sync {
     fn version(&self) -> u32 {
         0
     }
-    /// When the executor closes the chunks of a batch handler.
+    /// When the node closes the chunks of a batch handler.
     fn chunk_rule(&self) -> Option<ChunkRule> {
         None
     }

@@ -138,7 +138,7 @@ impl TenantExecutor {
             slots,
             shards,
             policies: policies.collect(),
-            chunk_rules: rules.collect(),
+            turn_rules: rules.filter(|(_, rule)| rule.is_of_turns).collect(),
         };
         let (alive, all_dropped) = mpsc::channel(1);
         let begins = recipients.shards.iter().map(|_| Vec::new());

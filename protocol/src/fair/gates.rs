@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::options::{Limits, Rate, Sharing, TenantOptions, Tenants};
 use super::reserve::Reserve;
 use crate::id::{HandlerName, QueueName, Tenant};
-use crate::job::JobSpec;
+use crate::job::{ClaimedJob, JobSpec};
 use crate::limits::GATES_MAX;
 use crate::obstacle::{Excluded, Exclusion, Obstacle};
 use crate::queue::{HandlerQueue, QueueSet};
@@ -46,11 +46,19 @@ pub struct AtLimit {
     /// If set, the free places of a mesh-wide limit are left to earlier jobs in the lanes that the claim
     /// cannot take from, except for the lanes in this set.
     pub yields_except: Option<BTreeSet<HandlerQueue>>,
+    /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
+    pub gathered: BTreeSet<HandlerName>,
     /// The options that weights stand in; the default ones where all are equal.
     pub options: Arc<Tenants>,
 }
 
 impl AtLimit {
+    /// Whether the claim may also start a job that it takes.
+    pub fn may_start(&self, job: &ClaimedJob) -> bool {
+        job.may_start_at_once()
+            && !(self.gathered.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
+    }
+
     /// The jobs that a tenant has in a round where one of weight 1 has one.
     pub fn weight(&self, tenant: &Tenant) -> usize {
         self.options.of(tenant).share().max(1) as usize
@@ -273,6 +281,45 @@ impl Gates {
     }
 }
 
+/// Rates and a handler's concurrency count each job of a chunk. A tenant's concurrency and a queue's cap
+/// count slots, of which a chunk takes one when it starts.
+impl Gates {
+    /// Returns the concurrency limit of a handler.
+    pub fn concurrency_of(&self, handler: &HandlerName) -> Option<u32> {
+        self.sharing.handlers.get(handler)?.concurrency
+    }
+
+    /// Counts a job that joins a chunk.
+    pub fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
+        let [of_tenant, of_handler] = self.limits(&job.tenant, &job.handler);
+        self.tenants
+            .change(now, &job.tenant, of_tenant, |gate| gate.take_token(now, of_tenant.rate));
+        self.handlers
+            .change(now, &job.handler, of_handler, |gate| gate.enter(now, of_handler.rate));
+    }
+
+    /// Counts a job that leaves a chunk and frees no slot. The last job of a started chunk
+    /// [leaves](Self::leave) like any other job.
+    pub fn leave_chunk(&mut self, now: Instant, job: &JobSpec) {
+        let [_, of_handler] = self.limits(&job.tenant, &job.handler);
+        self.handlers.change(now, &job.handler, of_handler, Gate::leave);
+    }
+
+    /// Whether the job's tenant and queue may use another slot.
+    pub fn has_slot_for(&self, job: &JobSpec) -> bool {
+        let inside = self.tenants.gates.get(&job.tenant).map_or(0, |gate| gate.inside);
+        let most = self.sharing.tenants.of(&job.tenant).limits().concurrency;
+        most.is_none_or(|most| inside < most) && self.is_open_in(job.terms.queue.as_ref())
+    }
+
+    /// Counts the slot of the chunk that `job` is in.
+    pub fn start_chunk(&mut self, now: Instant, job: &JobSpec) {
+        let [of_tenant, _] = self.limits(&job.tenant, &job.handler);
+        self.tenants.change(now, &job.tenant, of_tenant, |gate| gate.enter(now, None));
+        self.enter_queue(now, job.terms.queue.as_ref());
+    }
+}
+
 fn cap(sharing: &Sharing, queue: Option<&QueueName>) -> Limits {
     Limits { concurrency: sharing.queues.get(&queue.cloned()).copied(), ..Limits::default() }
 }
@@ -296,6 +343,10 @@ struct Gate {
 impl Gate {
     fn enter(&mut self, now: Instant, rate: Option<Rate>) {
         self.inside = self.inside.saturating_add(1);
+        self.take_token(now, rate);
+    }
+
+    fn take_token(&mut self, now: Instant, rate: Option<Rate>) {
         if let Some(Rate { max, per }) = rate {
             let now = u128::from(now.as_micros()) * u128::from(max);
             self.full_at = self.full_at.max(now) + u128::from(micros(per));

@@ -41,7 +41,10 @@ pub struct CreditLine {
     /// Credits that are unspent, or whose job has not left its slot.
     granted: usize,
     start_us: u64,
+    /// The smoothed time for which one credit's job or chunk holds its slot.
     service_us: u64,
+    /// The same per job, which is shorter if jobs run in chunks.
+    job_us: u64,
     /// The longest wait of the jobs that arrived since the last refill.
     waited_us: u64,
     is_batching: bool,
@@ -58,6 +61,7 @@ impl CreditLine {
             granted: 0,
             start_us: 0,
             service_us: 0,
+            job_us: 0,
             waited_us: 0,
             is_batching: false,
             is_refill_due: false,
@@ -103,21 +107,23 @@ impl CreditLine {
 
     /// Returns the sizes that keep the slots busy at the current job duration.
     pub fn pace(&self) -> Pace {
-        let claim = match self.service_us {
+        // The deque and the claims count jobs, however many of them share a credit.
+        let jobs = Self { service_us: self.job_us, ..*self };
+        let claim = match jobs.service_us {
             0 => self.slots,
             long if long > micros(AHEAD_SERVICE_MAX) => 0,
             _ if self.is_batching => {
-                self.jobs_within(CLAIM_AHEAD).max(self.batch().saturating_mul(3))
+                jobs.jobs_within(CLAIM_AHEAD).max(jobs.batch().saturating_mul(3))
             }
-            _ => self.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
+            _ => jobs.jobs_within(CLAIM_AHEAD).max(self.slots.saturating_mul(2)),
         };
         Pace {
             slots: self.slots,
             // One batch of starts, and room for the claim that replaces it.
-            capacity: 2 * self.work_ahead(),
-            low_water: if self.is_batching { self.batch() } else { self.work_ahead() / 4 },
+            capacity: 2 * jobs.work_ahead(),
+            low_water: if self.is_batching { jobs.batch() } else { jobs.work_ahead() / 4 },
             claim: claim.min(JOBS_AHEAD_MAX),
-            service_us: self.service_us,
+            service_us: jobs.service_us,
             is_batching: self.is_batching,
             spare_credits: self.granted.saturating_sub(self.unbatched()),
         }
@@ -150,16 +156,28 @@ impl CreditLine {
 
     /// A job held its slot for so long.
     pub fn observe_service(&mut self, took: Duration) {
+        self.observe_chunk(took, 1);
+    }
+
+    /// Records that `jobs` jobs have held one slot together for `took`.
+    pub fn observe_chunk(&mut self, took: Duration, jobs: usize) {
         smooth(&mut self.service_us, took);
+        (0..jobs).for_each(|_| smooth(&mut self.job_us, took / jobs as u32));
     }
 
     /// Jobs that hold their slots have done so for this long on average, and go on: those that come are taken to last
     /// no less, until shorter ones have ended.
     pub fn observe_running(&mut self, so_far: Duration) {
         self.service_us = self.service_us.max(micros(so_far));
+        self.job_us = self.job_us.max(micros(so_far));
     }
 
-    /// Smoothed time that a job holds its slot, in microseconds; 0 while none has.
+    /// Returns the smoothed slot time per job, in microseconds, or 0 while none has run.
+    pub fn job_us(&self) -> u64 {
+        self.job_us
+    }
+
+    /// Smoothed time that a job or a chunk holds its slot, in microseconds; 0 while none has.
     pub fn service_us(&self) -> u64 {
         self.service_us
     }

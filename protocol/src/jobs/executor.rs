@@ -36,6 +36,7 @@ mod report;
 mod residents;
 mod shards;
 mod solitude;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -50,11 +51,12 @@ pub use self::report::{Assignment, Completions, Left, Receipt, Report, Serial};
 use self::residents::Residents;
 use self::shards::Shards;
 use self::solitude::{First, Solitude};
+use self::turns::Turns;
 use super::audit::Audit;
 use super::credit::CreditLine;
 use super::nudge::Nudge;
 use crate::fair::HeldUp;
-use crate::id::{Generation, HandlerName, NodeId};
+use crate::id::{Generation, HandlerName, JobId, NodeId};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, Disposition, Permit, Recorded, RetryPolicy};
 use crate::limits::{LAPSE_PAUSE, RECORD_AGAIN, REJECTION_CHARS_MAX, STARTED_AHEAD_WAIT};
 use crate::machine::{Machine, take_batch};
@@ -71,8 +73,8 @@ pub struct ExecutorConfig {
     pub shards: usize,
     /// The handlers that can run here, and how the failed attempts of each are repeated.
     pub policies: BTreeMap<HandlerName, RetryPolicy>,
-    /// The batch handlers among them.
-    pub chunk_rules: BTreeMap<HandlerName, ChunkRule>,
+    /// The handlers among them whose jobs are the turns of actors.
+    pub turn_rules: BTreeMap<HandlerName, ChunkRule>,
 }
 
 #[derive(Debug)]
@@ -91,6 +93,9 @@ struct Held {
     is_cancelled: bool,
     /// The other node that should run the retry of this failed attempt.
     retry_on: Option<NodeId>,
+    chunk: Option<Serial>,
+    /// See [`Left::charged_to`]. A job without it does not count as in hand.
+    charged_to: Option<JobId>,
     seat: Option<Seat>,
     run: Run,
     stage: Stage,
@@ -135,7 +140,7 @@ pub struct Executor {
     jobs: BTreeMap<Serial, Held>,
     next_serial: u64,
     /// Jobs that are not started yet, oldest first. The first is a suspect, waits for one, or is on
-    /// its last attempt.
+    /// its last attempt. The first job of a chunk stands for all.
     waiting: VecDeque<Serial>,
     /// When the first waiting job is released, if it is on its last attempt and waits for room.
     deferred_until: Option<Instant>,
@@ -149,6 +154,7 @@ pub struct Executor {
     ready: VecDeque<Serial>,
     kept: KeptSlots,
     chunks: Chunks,
+    turns: Turns,
     residents: Residents,
     shards: Shards,
     /// As it was told last.
@@ -189,6 +195,7 @@ impl Executor {
             ready: VecDeque::new(),
             kept: KeptSlots::default(),
             chunks: Chunks::default(),
+            turns: Turns::default(),
             residents: Residents::default(),
             running: 0,
             began_at: Instant::ZERO,
@@ -209,22 +216,28 @@ impl Executor {
         self.config.slots
     }
 
-    /// Jobs that are starting, ready or running: what one that came now would have to wait for.
+    /// Jobs that are starting, ready or running: what one that came now would have to wait for. A chunk
+    /// counts as one.
     pub fn in_hand(&self) -> usize {
         self.in_hand
     }
 
-    /// Of those in hand, the ones without a credit: a blocked shard has stalled them, or they are in a chunk.
+    /// Of those in hand, the ones without a credit: a blocked shard has stalled them, or they are turns.
     pub fn held_up(&self) -> usize {
         let is_in_hand =
             |held: &&Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
-        self.jobs.values().filter(is_in_hand).filter(|held| held.is_repaid).count()
+        self.jobs
+            .values()
+            .filter(is_in_hand)
+            .filter(|held| held.is_repaid && held.charged_to.is_some())
+            .count()
             - self.residents.len()
     }
 
-    /// Smoothed time that a job holds its slot, in microseconds; 0 while none has.
+    /// Smoothed time that a job holds its slot, in microseconds; 0 while none has. The jobs of a chunk
+    /// share its time.
     pub fn service_us(&self) -> u64 {
-        self.credits.service_us()
+        self.credits.job_us()
     }
 
     /// Credits that were granted, and have not come back with a job that has left.
@@ -251,27 +264,65 @@ impl Executor {
     // From a job's arrival until its start is committed.
 
     fn run(&mut self, now: Instant, assignment: Assignment) {
+        let (runs, is_started) = (self.runs(&assignment.job), assignment.job.started_in.is_some());
+        let serial = self.hold(now, assignment, None, true);
+        if runs && !is_started {
+            self.waiting.push_back(serial);
+        } else if runs && self.solitude.leaves_room(now, serial, &self.shards) {
+            self.make_ready(now, serial);
+        } else {
+            self.give_back([serial]);
+        }
+    }
+
+    fn run_chunk(&mut self, now: Instant, jobs: Vec<Assignment>) {
+        let Some(runs) = jobs.first().map(|first| self.runs(&first.job)) else { return };
+        let (chunk, len) = (Serial(self.next_serial), jobs.len());
+        for (nth, assignment) in jobs.into_iter().enumerate() {
+            let serial = self.hold(now, assignment, Some(chunk), nth + 1 == len);
+            self.chunks.add(chunk, serial);
+        }
+        if runs {
+            self.waiting.push_back(chunk);
+        } else {
+            self.release_waiting([chunk]);
+        }
+    }
+
+    /// A victim with old knowledge of this node's handlers may offer a job without one.
+    fn runs(&self, job: &ClaimedJob) -> bool {
+        !self.closed && self.config.policies.contains_key(&job.spec.handler)
+    }
+
+    /// Takes in a job. A job outside a chunk is its own bearer.
+    fn hold(
+        &mut self,
+        now: Instant,
+        assignment: Assignment,
+        chunk: Option<Serial>,
+        is_bearer: bool,
+    ) -> Serial {
         let Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited } =
             assignment;
-        self.credits.take_again(usize::from(!has_credit));
+        self.credits.take_again(usize::from(is_bearer && !has_credit));
         let serial = Serial(self.next_serial);
         self.next_serial += 1;
-        self.in_hand += 1;
+        self.in_hand += usize::from(is_bearer);
         if !is_last_attempt(&job) {
             self.credits.observe_wait(job.due_for + waited);
         }
-        // A victim with old knowledge of this node's handlers may offer a job without one.
-        let runs = !self.closed && self.config.policies.contains_key(&job.spec.handler);
         let is_started = job.started_in.is_some();
         let held = Held {
             generation: job.started_in.unwrap_or(generation),
+            chunk,
+            charged_to: is_bearer.then_some(job.spec.id),
             job: Arc::new(job),
             waited,
             stolen,
             is_urgent,
             is_limited,
             is_handed_over: false,
-            is_repaid: false,
+            is_repaid: !is_bearer,
             is_cancelled: false,
             retry_on: None,
             seat: None,
@@ -286,13 +337,7 @@ impl Executor {
             },
         };
         self.jobs.insert(serial, held);
-        if runs && !is_started {
-            self.waiting.push_back(serial);
-        } else if runs && self.solitude.leaves_room(now, serial, &self.shards) {
-            self.make_ready(now, serial);
-        } else {
-            self.give_back([serial]);
-        }
+        serial
     }
 
     /// Asks for the starts of those whose turn has come.
@@ -300,20 +345,25 @@ impl Executor {
         self.deferred_until = None;
         self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
         while let (Some(&serial), Some(&last)) = (self.waiting.front(), self.waiting.back()) {
-            let is_any_here = self.jobs.len() > self.waiting.len();
             if let Some(Held { job, is_urgent, stage: Stage::Waiting { since }, .. }) =
                 self.jobs.get(&serial)
             {
+                let is_started = |held: &Held| !matches!(held.stage, Stage::Waiting { .. });
+                let is_any_here = job.is_suspect && self.jobs.values().any(is_started);
                 let first =
                     First { serial, since: *since, is_suspect: job.is_suspect, is_any_here };
                 if !self.solitude.admits(now, first, last, &self.shards) {
                     return;
                 }
-                if is_last_attempt(job) && !is_urgent && !self.has_unbatched_room() {
+                let followers = self.chunks.followers(serial);
+                let is_last = is_last_attempt(job)
+                    || followers.iter().any(|it| is_last_attempt(&self.jobs[it].job));
+                if is_last && !is_urgent && !self.has_unbatched_room() {
                     self.deferred_until = Some(*since + self.credits.ahead_wait());
                     return;
                 }
                 self.ask_start(now, serial);
+                followers.into_iter().for_each(|it| self.ask_start(now, it));
             }
             self.waiting.pop_front();
         }
@@ -336,7 +386,14 @@ impl Executor {
         let (movable, waiting): (VecDeque<Serial>, _) =
             self.waiting.iter().partition(|serial| self.jobs.get(serial).is_some_and(is_movable));
         self.waiting = waiting;
-        self.give_back(movable);
+        self.release_waiting(movable);
+    }
+
+    /// Gives back waiting jobs, each with the rest of its chunk.
+    fn release_waiting(&mut self, jobs: impl IntoIterator<Item = Serial>) {
+        for first in jobs {
+            self.give_back([first].into_iter().chain(self.chunks.followers(first)));
+        }
     }
 
     /// Whether one more job would be started even without a backlog.
@@ -350,7 +407,7 @@ impl Executor {
         if self.deferred_until.take_if(|until| *until <= now).is_some()
             && let Some(first) = self.waiting.pop_front()
         {
-            self.give_back([first]);
+            self.release_waiting([first]);
         }
     }
 
@@ -365,10 +422,16 @@ impl Executor {
     fn start_answered(&mut self, now: Instant, serial: Serial, may_run: bool) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let Stage::Starting { since, is_again } = held.stage else { return };
-        self.credits.observe_start(now.saturating_since(since));
+        if held.charged_to.is_some() {
+            self.credits.observe_start(now.saturating_since(since));
+        }
+        let chunk = held.chunk;
         if may_run && !held.is_cancelled && !self.closed {
             held.stage = Stage::Ready { since: now };
-            self.make_ready(now, serial);
+            match chunk {
+                Some(_) => self.ready.push_back(serial),
+                None => self.make_ready(now, serial),
+            }
         } else if may_run || is_again {
             // A commit whose answer was lost may have started it, and then nobody else would end it.
             self.give_back([serial]);
@@ -376,6 +439,14 @@ impl Executor {
             self.leave(serial, None);
             self.forget(serial);
         }
+        if chunk.is_some_and(|chunk| self.is_chunk_ready(chunk)) {
+            self.fill_slots(now);
+        }
+    }
+
+    /// Whether the store has answered all starts of a chunk. The last job's answer comes last.
+    fn is_chunk_ready(&self, chunk: Serial) -> bool {
+        self.chunks.jobs(chunk).rev().all(|it| matches!(self.jobs[&it].stage, Stage::Ready { .. }))
     }
 
     // Running jobs and recording their results.
@@ -405,39 +476,50 @@ impl Executor {
                 self.resume(now, serial);
                 continue;
             }
-            if let Some((shard, jobs)) = self.chunks.take_closed(|job| self.shards.choose(job)) {
-                let (chunk, len) = (self.jobs[&jobs[0]].job.claim(), jobs.len());
-                for (nth, serial) in jobs.iter().enumerate() {
-                    self.begin(now, *serial, shard, Some(Seat { chunk, nth, len }));
+            if let Some((shard, turns)) = self.turns.take_closed(|job| self.shards.choose(job)) {
+                for serial in &turns {
+                    self.chunks.add(turns[0], *serial);
+                    self.jobs.entry(*serial).and_modify(|held| held.chunk = Some(turns[0]));
                 }
-                self.chunks.begin(chunk, jobs);
+                self.begin_chunk(now, turns[0], shard);
                 continue;
             }
             let Some(&serial) = self.ready.get(passed_by) else { return };
-            let Some(held) = self.jobs.get_mut(&serial) else {
+            let Some(held) = self.jobs.get(&serial) else {
                 self.ready.remove(passed_by);
                 continue;
             };
-            let Some(shard) = self.shards.choose(&held.job.spec) else {
+            let is_ready = |_: &usize| held.chunk.is_none_or(|chunk| self.is_chunk_ready(chunk));
+            let Some(shard) = self.shards.choose(&held.job.spec).filter(is_ready) else {
                 passed_by += 1;
                 continue;
             };
-            let rule = self.config.chunk_rules.get(&held.job.spec.handler);
-            let rule =
-                rule.filter(|it| it.max_jobs > 1 && held.job.may_be_gathered(it.is_of_turns));
+            let turn_rule = self.config.turn_rules.get(&held.job.spec.handler);
+            let turn_rule =
+                turn_rule.filter(|_| !held.job.is_suspect && !held.job.spec.terms.at_most_once);
             let free = self.config.slots - self.running - self.kept.len();
-            if self.chunks.close_before(now, free, rule.map(|_| &*held.job.spec)) {
+            if self.turns.close_before(now, free, turn_rule.map(|_| &*held.job.spec)) {
                 continue;
             }
             self.ready.remove(passed_by);
-            match rule {
-                Some(rule) => {
-                    self.chunks.add(now, *rule, serial, &held.job.spec);
-                    let is_owed = !std::mem::replace(&mut held.is_repaid, true);
-                    self.take_back_credits(usize::from(is_owed));
-                }
-                _ => self.begin(now, serial, shard, None),
+            if let Some(chunk) = held.chunk {
+                self.ready.retain(|it| self.jobs.get(it).is_none_or(|it| it.chunk != Some(chunk)));
+                self.begin_chunk(now, chunk, shard);
+            } else if let Some(rule) = turn_rule {
+                self.turns.add(now, *rule, serial, &held.job.spec);
+                self.take_back_credits(usize::from(!held.is_repaid));
+                self.jobs.entry(serial).and_modify(|held| held.is_repaid = true);
+            } else {
+                self.begin(now, serial, shard, None);
             }
+        }
+    }
+
+    fn begin_chunk(&mut self, now: Instant, chunk: Serial, shard: usize) {
+        let jobs: Vec<Serial> = self.chunks.jobs(chunk).collect();
+        let (chunk, len) = (self.jobs[&jobs[0]].job.claim(), jobs.len());
+        for (nth, serial) in jobs.into_iter().enumerate() {
+            self.begin(now, serial, shard, Some(Seat { chunk, nth, len }));
         }
     }
 
@@ -501,20 +583,18 @@ impl Executor {
         self.effects.push_back(Effect::Slot { serial, is_granted: true });
     }
 
-    /// Passes the slot and the credit of a job that has returned to another job of its chunk.
+    /// Takes a job out of its chunk, if it has one. Another job of the chunk takes over what it bore.
     fn leave_chunk(&mut self, serial: Serial) -> Option<()> {
-        let held = self.jobs.get_mut(&serial)?;
-        let heir = self.chunks.end(held.seat?.chunk, serial)?;
-        let borne = held.bear((false, true));
-        self.jobs.get_mut(&heir)?.bear(borne);
+        let chunk = self.jobs.get_mut(&serial)?.chunk.take()?;
+        let heir = self.chunks.remove(chunk, serial)?;
+        let mut both = self.jobs.range_mut(heir..=serial).map(|(_, held)| held);
+        both.next()?.inherit(both.next_back()?);
         Some(())
     }
 
     /// A handler has left its slot; without an end, because its lease ran out.
     fn left_slot(&mut self, now: Instant, serial: Serial, mut end: Option<AttemptEnd>) {
-        if !self.config.chunk_rules.is_empty() {
-            self.leave_chunk(serial);
-        }
+        self.leave_chunk(serial);
         if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
             self.effects.extend(followers.drain(..).map(|(job, result, ran)| {
                 let (recorded, again_in, error) = (Some(Recorded::Succeeded(result)), None, None);
@@ -571,13 +651,13 @@ impl Executor {
         held.stage = Stage::Recording { disposition, ran, is_replaced: false };
         self.shards.end(shard);
         self.running -= usize::from(has_slot);
-        let rule =
-            held.seat.and_then(|seat| Some((seat, self.config.chunk_rules.get(&spec.handler)?)));
-        let share = rule.map_or(ran, |(seat, rule)| rule.share(ran, seat.len));
-        if !self.residents.contains(serial) {
-            self.credits.observe_service(share);
+        let len = held.seat.map_or(1, |seat| seat.len);
+        let turn_rule = self.config.turn_rules.get(&spec.handler);
+        let (ran, len) = turn_rule.map_or((ran, len), |rule| (rule.share(ran, len), 1));
+        if held.charged_to.is_some() && !self.residents.contains(serial) {
+            self.credits.observe_chunk(ran, len);
         }
-        self.leave(serial, Some(share));
+        self.leave(serial, Some(ran));
         if is_recorded {
             self.ended(serial);
             self.tell_idle();
@@ -729,8 +809,8 @@ impl Executor {
     /// What has not begun on the shard is recalled, and what has does not count, but for the job that
     /// blocks it.
     fn make_room_beside(&mut self, shard: usize, serial: Serial) {
-        let seat = self.jobs.get(&serial).and_then(|held| held.seat);
-        let serial = seat.and_then(|seat| self.chunks.bearer(seat.chunk)).unwrap_or(serial);
+        let chunk = self.jobs.get(&serial).and_then(|held| held.chunk);
+        let serial = chunk.and_then(|chunk| self.chunks.bearer(chunk)).unwrap_or(serial);
         let mut repaid = 0;
         // The last one first: each comes back to the head of those that wait.
         for (other, held) in self.jobs.iter_mut().rev() {
@@ -765,7 +845,7 @@ impl Executor {
         self.tell_held_up();
         for (serial, held) in &mut self.jobs {
             if let Stage::Running { shard: of, has_slot, .. } = &mut held.stage
-                && held.seat.is_none_or(|seat| self.chunks.bearer(seat.chunk) == Some(*serial))
+                && held.chunk.is_none_or(|chunk| self.chunks.bearer(chunk) == Some(*serial))
                 && *of == shard
                 && !self.residents.contains(*serial)
                 && !std::mem::replace(has_slot, true)
@@ -812,7 +892,7 @@ impl Executor {
     /// Returns when the running jobs will have shown that the estimate of their duration is too short.
     /// Thieves rely on it, and would leave the queued jobs behind them.
     fn outlasted_at(&self) -> Option<Instant> {
-        let is_short = (1..micros(STARTED_AHEAD_WAIT) / 2).contains(&self.service_us());
+        let is_short = (1..micros(STARTED_AHEAD_WAIT) / 2).contains(&self.credits.service_us());
         // If other jobs wait here, their own deadlines show it. Free slots prove nothing, because a
         // per-node limit may keep the queued jobs out of them.
         let are_all_running = self.running > 0 && self.in_hand == self.running;
@@ -897,7 +977,7 @@ impl Executor {
                 Stage::Running { .. } => self.effects.push_back(Effect::Cancel { serial }),
                 Stage::Ready { .. } => {
                     self.ready.retain(|ready| *ready != serial);
-                    self.chunks.withdraw(serial);
+                    self.turns.withdraw(serial);
                     self.give_back([serial]);
                 }
                 // It has not begun, or has ended.
@@ -938,7 +1018,7 @@ impl Executor {
         self.waiting.clear();
         self.solitude = Solitude::default();
         self.ready.clear();
-        self.chunks = Chunks::default();
+        self.turns = Turns::default();
         self.running = 0;
     }
 
@@ -949,10 +1029,12 @@ impl Executor {
         if self.residents.remove(serial) {
             return;
         }
+        self.leave_chunk(serial);
         let Some(held) = self.jobs.get_mut(&serial) else { return };
+        let Held { is_urgent, charged_to, .. } = *held;
         let is_owed = !std::mem::replace(&mut held.is_repaid, true);
-        self.left.push(Left { job: held.job.clone(), is_urgent: held.is_urgent, ran });
-        self.in_hand -= 1;
+        self.left.push(Left { job: held.job.clone(), is_urgent, ran, charged_to });
+        self.in_hand -= usize::from(charged_to.is_some());
         self.take_back_credits(usize::from(is_owed));
     }
 
@@ -1010,7 +1092,7 @@ impl Executor {
 
     fn flush(&mut self, now: Instant) {
         // A chunk that waits for nobody must not wait for a timer either.
-        if self.chunks.close(Some(now)) {
+        if self.turns.close(Some(now)) {
             self.fill_slots(now);
         }
         self.grant_credits();
@@ -1039,10 +1121,15 @@ impl Executor {
 }
 
 impl Held {
-    /// Replaces whether a running job has a slot and whether its credit is repaid.
-    fn bear(&mut self, (slot, is_repaid): (bool, bool)) -> (bool, bool) {
-        let Stage::Running { has_slot, .. } = &mut self.stage else { return (false, true) };
-        (std::mem::replace(has_slot, slot), std::mem::replace(&mut self.is_repaid, is_repaid))
+    /// Takes over the credit, the charge and the slot of a chunk from its bearer.
+    fn inherit(&mut self, from: &mut Self) {
+        self.is_repaid = std::mem::replace(&mut from.is_repaid, true);
+        self.charged_to = self.charged_to.or_else(|| from.charged_to.take());
+        if let (Stage::Running { has_slot, .. }, Stage::Running { has_slot: had_slot, .. }) =
+            (&mut self.stage, &mut from.stage)
+        {
+            *has_slot = std::mem::take(had_slot);
+        }
     }
 
     /// Whether other jobs may be waiting for the completion of this one.
@@ -1100,6 +1187,7 @@ impl Machine for Executor {
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Run(assignment) => self.run(now, assignment),
+            Input::RunChunk(jobs) => self.run_chunk(now, jobs),
             Input::Record(serials) => self.finish(serials),
             Input::Repaid(credits) => self.take_back_credits(credits),
             Input::StartAnswered { serial, may_run } => self.start_answered(now, serial, may_run),
@@ -1137,16 +1225,18 @@ impl Machine for Executor {
             Input::Unstarted { serial, .. } => self.returned(serial),
             Input::AwaitIdle => {
                 (self.closed, self.idle_awaited) = (true, true);
-                let unbegun = [std::mem::take(&mut self.waiting), std::mem::take(&mut self.ready)];
-                let gathered = self.chunks.take_gathered();
-                self.give_back(unbegun.into_iter().flatten().chain(gathered));
+                let (waiting, ready) =
+                    (std::mem::take(&mut self.waiting), std::mem::take(&mut self.ready));
+                self.release_waiting(waiting);
+                let turns = self.turns.take_gathered();
+                self.give_back(ready.into_iter().chain(turns));
                 self.tell_idle();
             }
             Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
         // A suspect waits until the node is empty, and no job joins a chunk meanwhile.
-        if self.solitude.is_active() && self.chunks.close(None) {
+        if self.solitude.is_active() && self.turns.close(None) {
             self.fill_slots(now);
         }
         self.review_isolation(now);
@@ -1161,7 +1251,7 @@ impl Machine for Executor {
                 _ => self.record(serial),
             }
         }
-        if self.kept.expire(now) | self.chunks.close(Some(now)) {
+        if self.kept.expire(now) | self.turns.close(Some(now)) {
             self.fill_slots(now);
         }
         self.give_back_late(now);
@@ -1188,7 +1278,7 @@ impl Machine for Executor {
         let is_awaited = self.is_isolating || !self.waiting.is_empty();
         let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
-        let kept = self.kept.poll_timeout().into_iter().chain(self.chunks.poll_timeout()).min();
+        let kept = self.kept.poll_timeout().into_iter().chain(self.turns.poll_timeout()).min();
         [again, first, ends, kept, self.deferred_until, self.ahead_until(), self.outlasted_at()]
             .into_iter()
             .flatten()

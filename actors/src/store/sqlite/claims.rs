@@ -131,7 +131,7 @@ fn claim(
         let seq = number(seq);
         match whole.query_row([seq], |row| claimed_job(tx, row)) {
             Ok(mut job) => {
-                let is_started = at < request.start && job.may_start_at_once();
+                let is_started = at < request.start && request.except.may_start(&job);
                 let changed = match is_started {
                     true => claim_started.execute((
                         seq,

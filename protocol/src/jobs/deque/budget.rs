@@ -1,7 +1,7 @@
 //! Counts the jobs that a node may still hand to its executor.
 //!
-//! The executor grants *credits*, and each job that goes to it spends one. An insert or a claim that
-//! starts jobs reserves their credits until it is answered.
+//! The executor grants *credits*, and each job or chunk that goes to it spends one. An insert or a claim
+//! that starts jobs reserves their credits until it is answered.
 //!
 //! An *urgent* job does not wait behind the jobs that the executor has started ahead. If there is no
 //! credit for it, it goes without one, and the executor grants one fewer later.
@@ -95,7 +95,7 @@ impl Budget {
 
     /// Counts a job that has left the executor.
     pub(super) fn leave(&mut self, left: &Left) {
-        self.in_executor = self.in_executor.saturating_sub(1);
+        self.in_executor = self.in_executor.saturating_sub(usize::from(left.charged_to.is_some()));
         self.urgent = self.urgent.saturating_sub(usize::from(left.is_urgent));
         self.suspects = self.suspects.saturating_sub(usize::from(left.job.is_suspect));
     }

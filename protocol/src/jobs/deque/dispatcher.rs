@@ -8,11 +8,13 @@
 //! | `inserts.rs` | whether a new job is inserted as unclaimed, claimed or started |
 //! | `claims.rs` | the size and the conditions of a claim; `polling.rs` has the timing |
 //! | `starts.rs` | when a job goes to the executor |
+//! | `chunks.rs` | when the jobs of a batch handler go there together |
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
 //! | `steals.rs` | what thieves are offered |
 //!
 //! `docs/internals/scheduler.md` explains the design.
 
+mod chunks;
 mod claims;
 mod effect;
 mod inserts;
@@ -28,6 +30,7 @@ use super::affinity::Affinity;
 use super::budget::{Budget, Reservation};
 use super::capacity::Capacity;
 use super::exclusions::Exclusions;
+use super::gathering::Gathering;
 use super::insert_time::InsertTime;
 use super::lifelines::Lifelines;
 use super::nudges::Nudges;
@@ -153,6 +156,7 @@ pub struct Dispatcher {
 
     // The jobs that the node holds.
     deque: Deque,
+    gathering: Gathering,
     capacity: Capacity,
     budget: Budget,
     pace: Pace,
@@ -226,6 +230,7 @@ impl Dispatcher {
             overload: Overload::new(sharing.tenants.clone()),
             deque: Deque::new(config.front_every, config.front_age_max, sharing),
             capacity: Capacity::new(config.capacity),
+            gathering: Gathering::default(),
             budget: Budget::default(),
             pace: Pace::default(),
             exclusions: Exclusions::default(),
@@ -287,10 +292,13 @@ impl Dispatcher {
         self.capacity.acquired()
     }
 
-    /// Whether the job is in the deque or in transit, or was handed to an executor that it has not left: there it may
-    /// wait for its start, and is a mere claim to the store.
+    /// Whether the job is in the deque, in a chunk or in transit, or was handed to an executor that it has not
+    /// left: there it may wait for its start, and is a mere claim to the store.
     pub fn knows(&self, job: &JobId) -> bool {
-        self.deque.contains(job) || self.deque.has_popped(job) || self.transit.contains(job)
+        self.deque.contains(job)
+            || self.deque.has_popped(job)
+            || self.gathering.contains(job)
+            || self.transit.contains(job)
     }
 
     /// Removes the unstarted claims that this node holds from an audit, and notes the requests whose
@@ -332,12 +340,14 @@ impl Dispatcher {
         self.closed = true;
         self.placement.leave();
         self.return_handover();
-        self.deque.drain().iter().map(|entry| entry.job.claim()).collect()
+        let gathered = self.gathering.take_where(|_| true);
+        gathered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
     }
 
     /// Does whatever the last input has made possible.
     fn advance(&mut self, now: Instant) {
         if !self.closed {
+            self.gathering.advance(now);
             if self.claim.is_none() {
                 self.claim_successors(now);
             }
@@ -474,6 +484,9 @@ impl Machine for Dispatcher {
             }
             Input::LeaseLost => {
                 self.deque.drain();
+                for entry in self.gathering.take_where(|_| true) {
+                    self.deque.leave_chunk(now, &entry.job.spec);
+                }
                 self.transit.clear();
                 (self.epoch, self.spilled) = (self.epoch + 1, Spilled::default());
                 self.may_steal = true;
@@ -569,6 +582,7 @@ impl Machine for Dispatcher {
         let while_open = [
             self.unserved.next_deadline(),
             self.deque.next_deadline(),
+            self.gathering.poll_timeout(),
             self.poller.poll_timeout(&self.roles),
             self.release_hidden_at,
         ];

@@ -57,6 +57,13 @@ pub struct Entry {
     pub stolen: bool,
 }
 
+impl Entry {
+    /// Whether this claim replaces `old`, which has the same job id. See [`Deque::push`].
+    pub(super) fn supersedes(&self, old: &Self) -> bool {
+        self.job.token > old.job.token || self.job.spec.enqueued_ms > old.job.spec.enqueued_ms
+    }
+}
+
 fn class_of(entry: &Entry) -> usize {
     usize::from(entry.owned) * OWNED + usize::from(entry.job.spec.pinned) * PINNED
 }
@@ -169,8 +176,7 @@ impl Deque {
     /// its id whatever their tokens are, because that one was deleted and the tokens began again.
     pub fn push(&mut self, entry: Entry) {
         if let Some(&held) = self.by_id.get(&entry.job.spec.id) {
-            let (old, new) = (&self.classes[held.class][&held.place].job, &entry.job);
-            if old.token >= new.token && old.spec.enqueued_ms >= new.spec.enqueued_ms {
+            if !entry.supersedes(&self.classes[held.class][&held.place]) {
                 return;
             }
             self.remove(held);
@@ -195,7 +201,7 @@ impl Deque {
         self.classes[slot.class].insert(place, entry);
     }
 
-    fn limited(&self, job: &JobSpec) -> Limited {
+    pub(super) fn limited(&self, job: &JobSpec) -> Limited {
         let queue = job.terms.queue.as_ref();
         Limited {
             handler: self.gates.has_limits(&job.handler).then(|| job.handler.clone()),
@@ -206,6 +212,11 @@ impl Deque {
     /// Takes the job that this node should run next; it begins now. None when there is none, or all that are
     /// here are at a limit.
     pub fn pop(&mut self, now: Instant) -> Option<Entry> {
+        self.take_next(now).inspect(|entry| self.enter(now, &entry.job, true))
+    }
+
+    /// Like [`pop`](Self::pop), but the job has yet to [enter](Self::enter) or to [join a chunk](Self::join_chunk).
+    pub(super) fn take_next(&mut self, now: Instant) -> Option<Entry> {
         self.handle_timeout(now);
         let first = self.tenants.oldest(&self.gates)?;
         let (_, of_tenant) = self.tenants.next(&self.gates)?;
@@ -219,9 +230,7 @@ impl Deque {
             let waited = now.saturating_since(oldest.place.1.0);
             if waited >= self.front_age_max { oldest } else { of_tenant.hottest(&self.gates)? }
         };
-        let entry = self.remove(next);
-        self.enter(now, &entry.job, true);
-        Some(entry)
+        Some(self.remove(next))
     }
 
     /// Charges for a job that goes to the executor without having been in the deque.
@@ -231,7 +240,8 @@ impl Deque {
         self.enter(now, job, self.is_empty());
     }
 
-    fn enter(&mut self, now: Instant, job: &ClaimedJob, is_turn: bool) {
+    /// Charges for a job that goes to the executor. See [`Shares::start`] for `is_turn`.
+    pub(super) fn enter(&mut self, now: Instant, job: &ClaimedJob, is_turn: bool) {
         let spec = &job.spec;
         self.shares.start(spec.id, &spec.tenant, is_turn);
         self.gates.enter(now, &spec.tenant, &spec.handler);
@@ -258,9 +268,20 @@ impl Deque {
 
     /// Notes that a job has left the executor, after it held a slot for `ran` or without having run.
     pub fn leave(&mut self, now: Instant, job: &JobSpec, ran: Option<Duration>) {
+        self.free_slot(now, job, &job.id, ran);
+    }
+
+    /// Like [`leave`](Self::leave), for a slot that may have been charged to another job of a chunk.
+    pub(super) fn free_slot(
+        &mut self,
+        now: Instant,
+        job: &JobSpec,
+        charged_to: &JobId,
+        ran: Option<Duration>,
+    ) {
         self.popped.remove(&job.id);
         self.shares.advance(now);
-        self.shares.finish(&job.id, ran);
+        self.shares.finish(charged_to, ran);
         self.gates.leave(now, &job.tenant, &job.handler);
         self.gates.leave_queue(now, job.terms.queue.as_ref());
         self.follow_gates();
@@ -556,6 +577,71 @@ impl Deque {
             }
         }
         entry
+    }
+}
+
+/// The accounts of chunks, whose jobs wait in [`Gathering`](super::gathering::Gathering).
+impl Deque {
+    /// Charges the limits that count each job of a chunk.
+    pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
+        self.gates.join_chunk(now, job);
+        self.leave_room(&job.tenant);
+        self.follow_gates();
+    }
+
+    /// Notes that a job has left a chunk without freeing a slot.
+    pub(super) fn leave_chunk(&mut self, now: Instant, job: &JobSpec) {
+        self.popped.remove(&job.id);
+        self.gates.leave_chunk(now, job);
+    }
+
+    /// Whether the tenant and the queue of a chunk's job may take another slot.
+    pub(super) fn has_slot_for(&self, job: &JobSpec) -> bool {
+        self.gates.has_slot_for(job) && !self.must_leave_room(&job.tenant)
+    }
+
+    /// Charges for the slot of a chunk that goes to the executor, in the name of its last job.
+    pub(super) fn start_chunk(&mut self, now: Instant, jobs: &[Entry]) {
+        let Some(last) = jobs.last().map(|it| &it.job.spec) else { return };
+        self.shares.admit(&last.tenant, self.gates.weight(&last.tenant));
+        let next = self.tenants.next(&self.gates).map(|(tenant, _)| self.shares.position(tenant));
+        let is_turn = next.is_none_or(|next| self.shares.position(&last.tenant) <= next);
+        self.shares.start(last.id, &last.tenant, is_turn);
+        self.gates.start_chunk(now, last);
+        self.leave_room(&last.tenant);
+        self.follow_gates();
+        self.popped.extend(jobs.iter().map(|it| it.job.spec.id));
+    }
+
+    /// Returns the highest priority of the jobs that may begin.
+    pub(super) fn next_priority(&self) -> Option<i16> {
+        Some(self.tenants.next(&self.gates)?.1.level(&self.gates)?.0)
+    }
+
+    /// Lists the jobs with the tenant, the handler and the limits of `job`, by priority and age.
+    pub(super) fn similar(&self, job: &JobSpec) -> Vec<JobId> {
+        let has_handler =
+            |at: &Position| self.classes[at.class][&at.place].job.spec.handler == job.handler;
+        let limited = self.limited(job);
+        let places: BTreeSet<Place> = self
+            .tenants
+            .jobs(&job.tenant, &limited)
+            .filter(has_handler)
+            .map(|at| at.place)
+            .collect();
+        places.into_iter().map(|(_, (_, id))| id).collect()
+    }
+
+    /// Takes a job out of turn, if it is wanted and no limit holds it up.
+    pub(super) fn take_if(
+        &mut self,
+        job: &JobId,
+        is_wanted: impl FnOnce(&Entry) -> bool,
+    ) -> Option<Entry> {
+        let at = *self.by_id.get(job)?;
+        let entry = &self.classes[at.class][&at.place];
+        (is_wanted(entry) && self.gates.obstacle(&entry.job.spec).is_none())
+            .then(|| self.remove(at))
     }
 }
 

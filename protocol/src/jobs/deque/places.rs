@@ -30,8 +30,12 @@ const WAITS: [(Permit, Duration); 2] =
 
 /// Returns when a queued job has to give up its places, or `None` if it holds none.
 pub(super) fn deadline(entry: &Entry) -> Option<Instant> {
-    let wait = WAITS.iter().find(|(permit, _)| *permit == entry.job.permit);
-    wait.map(|(_, wait)| entry.queued_at + *wait)
+    wait_max(entry.job.permit).map(|wait| entry.queued_at + wait)
+}
+
+/// Returns how long an unstarted job may hold such places.
+pub(super) fn wait_max(permit: Permit) -> Option<Duration> {
+    WAITS.iter().find(|(kind, _)| *kind == permit).map(|(_, wait)| *wait)
 }
 
 /// A rival that was left a place.

@@ -185,6 +185,12 @@ impl Tenants {
         by_tenant.map(|(tenant, _)| tenant.clone()).collect()
     }
 
+    /// Iterates over a tenant's jobs that are under the same limits, oldest first.
+    pub(super) fn jobs(&self, tenant: &Tenant, of: &Limited) -> impl Iterator<Item = Position> {
+        let queue = self.by_tenant.get(tenant).and_then(|of_tenant| of_tenant.queues.get(of));
+        queue.into_iter().flat_map(|queue| queue.by_age.values().copied())
+    }
+
     /// Whether a tenant has jobs.
     pub(super) fn has(&self, tenant: &Tenant) -> bool {
         self.by_tenant.contains_key(tenant)

@@ -1,18 +1,13 @@
-//! Gathers the jobs of batch handlers into *chunks*, each of which runs in one slot.
+//! Tracks the *chunks* in an executor: groups of jobs that start in one commit and run in one slot.
 //!
-//! A job joins a chunk at the moment when it would have got a slot, and returns its credit. To the rest
-//! of the scheduler it looks like a job that takes no time, so a filling chunk holds no slot, and a node
-//! whose slots are busy gathers nothing. A closed chunk gets the next slot. Its last running job
-//! *bears* that slot and its credit.
+//! The dispatcher fills a chunk, and assigns it for one credit. The last of its remaining jobs *bears*
+//! that credit and the slot, and passes them on when it leaves.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::report::Serial;
-use crate::job::{Claim, JobSpec};
-use crate::store::limits::{CHUNK_BYTES_MAX, GATHERED_MAX};
-use crate::time::Instant;
+use crate::job::Claim;
 
 /// When the chunks of a handler are closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,20 +18,6 @@ pub struct ChunkRule {
     pub max_wait: Duration,
     /// Whether the jobs are messages to different actors, which share the slot but no call.
     pub is_of_turns: bool,
-}
-
-impl ChunkRule {
-    /// A turn mostly waits for its commit. With a slot each, too few turns could share one.
-    pub const TURNS: Self = Self { max_jobs: 64, max_wait: Duration::ZERO, is_of_turns: true };
-
-    /// Returns one job's share of the time for which a chunk of `len` jobs has used its slot.
-    ///
-    /// Few turns wait as long for the store as many. If small chunks counted as slow jobs, the node would
-    /// start few at once, and its chunks would stay small.
-    pub(super) fn share(&self, ran: Duration, len: usize) -> Duration {
-        let is_store_bound = self.is_of_turns && len > 1;
-        ran / if is_store_bound { self.max_jobs } else { len } as u32
-    }
 }
 
 /// The place of an attempt in its chunk.
@@ -50,123 +31,36 @@ pub struct Seat {
     pub len: usize,
 }
 
-#[derive(Debug)]
-struct Gathered {
-    /// The first job. All have its handler and tenant.
-    first: Arc<JobSpec>,
-    jobs: Vec<Serial>,
-    bytes: usize,
-    /// `None` once the chunk is closed.
-    until: Option<Instant>,
-}
-
-impl Gathered {
-    fn is_for(&self, job: &JobSpec) -> bool {
-        (&self.first.handler, &self.first.tenant) == (&job.handler, &job.tenant)
-    }
-}
-
+/// The jobs that have not left each chunk. A chunk is named by the serial of its first job.
 #[derive(Debug, Default)]
-pub(super) struct Chunks {
-    /// Oldest first.
-    gathered: Vec<Gathered>,
-    /// The jobs that are still running in each chunk.
-    running: BTreeMap<Claim, Vec<Serial>>,
-}
+pub(super) struct Chunks(BTreeMap<Serial, BTreeSet<Serial>>);
 
 impl Chunks {
-    pub(super) fn add(
-        &mut self,
-        now: Instant,
-        rule: ChunkRule,
-        serial: Serial,
-        job: &Arc<JobSpec>,
-    ) {
-        let (bytes, until) = (job.arguments.len(), Some(now + rule.max_wait));
-        match self.gathered.iter_mut().find(|it| it.until.is_some() && it.is_for(job)) {
-            Some(open) if open.bytes + bytes <= CHUNK_BYTES_MAX => {
-                open.jobs.push(serial);
-                open.bytes += bytes;
-                open.until.take_if(|_| open.jobs.len() >= rule.max_jobs);
-            }
-            full => {
-                full.into_iter().for_each(|it| it.until = None);
-                self.gathered.push(Gathered {
-                    first: job.clone(),
-                    jobs: vec![serial],
-                    bytes,
-                    until,
-                });
-            }
-        }
-        let units = self.gathered.iter().map(|it| it.jobs.len() + it.bytes / 16_384);
-        if units.sum::<usize>() >= GATHERED_MAX {
-            self.gathered.iter_mut().find_map(|it| it.until.take());
-        }
+    pub(super) fn add(&mut self, chunk: Serial, job: Serial) {
+        self.0.entry(chunk).or_default().insert(job);
     }
 
-    /// Closes the chunks whose time is up if they need all `free` slots, unless `next` can join one of them.
-    ///
-    /// They would be closed at the end of the driver's turn, by when `next` would have taken their slot.
-    pub(super) fn close_before(
-        &mut self,
-        now: Instant,
-        free: usize,
-        next: Option<&JobSpec>,
-    ) -> bool {
-        let due = || self.gathered.iter().filter(|it| it.until.is_some_and(|until| until <= now));
-        let is_joined = next.is_some_and(|job| due().any(|it| it.is_for(job)));
-        due().count() >= free && !is_joined && self.close(Some(now))
+    pub(super) fn jobs(&self, chunk: Serial) -> impl DoubleEndedIterator<Item = Serial> {
+        self.0.get(&chunk).into_iter().flatten().copied()
     }
 
-    /// Closes the chunks whose time is up, or all if `now` is `None`. Returns whether there were any.
-    pub(super) fn close(&mut self, now: Option<Instant>) -> bool {
-        let is_due = |until: &mut Instant| now.is_none_or(|now| *until <= now);
-        self.gathered.iter_mut().filter_map(|it| it.until.take_if(is_due)).count() > 0
+    /// Returns the other jobs of the chunk that `first` names, if it names one.
+    pub(super) fn followers(&self, first: Serial) -> Vec<Serial> {
+        self.jobs(first).filter(|job| *job != first).collect()
     }
 
-    /// Takes the oldest closed chunk for which `choose` finds a shard.
-    pub(super) fn take_closed(
-        &mut self,
-        choose: impl Fn(&JobSpec) -> Option<usize>,
-    ) -> Option<(usize, Vec<Serial>)> {
-        let mut closed = self.gathered.iter().enumerate().filter(|(_, it)| it.until.is_none());
-        let (at, shard) = closed.find_map(|(at, it)| Some((at, choose(&it.first)?)))?;
-        Some((shard, self.gathered.remove(at).jobs))
+    /// Returns the job that bears the slot and the credit of a chunk.
+    pub(super) fn bearer(&self, chunk: Serial) -> Option<Serial> {
+        self.jobs(chunk).next_back()
     }
 
-    /// Takes all jobs that have not begun.
-    pub(super) fn take_gathered(&mut self) -> Vec<Serial> {
-        self.gathered.drain(..).flat_map(|it| it.jobs).collect()
-    }
-
-    /// Removes a job that has not begun.
-    pub(super) fn withdraw(&mut self, serial: Serial) {
-        self.gathered.iter_mut().for_each(|it| it.jobs.retain(|job| *job != serial));
-        self.gathered.retain(|it| !it.jobs.is_empty());
-    }
-
-    pub(super) fn begin(&mut self, chunk: Claim, jobs: Vec<Serial>) {
-        self.running.insert(chunk, jobs);
-    }
-
-    /// Returns the job that bears the slot of a chunk.
-    pub(super) fn bearer(&self, chunk: Claim) -> Option<Serial> {
-        self.running.get(&chunk)?.last().copied()
-    }
-
-    /// Notes that a job has returned. If it bore the slot, returns the job that takes that over.
-    pub(super) fn end(&mut self, chunk: Claim, serial: Serial) -> Option<Serial> {
-        let was_bearer = self.bearer(chunk)? == serial;
-        let jobs = self.running.get_mut(&chunk)?;
-        jobs.retain(|job| *job != serial);
+    /// Removes a job. If it was the bearer, returns the next one.
+    pub(super) fn remove(&mut self, chunk: Serial, job: Serial) -> Option<Serial> {
+        let jobs = self.0.get_mut(&chunk)?;
+        jobs.remove(&job);
         if jobs.is_empty() {
-            self.running.remove(&chunk);
+            self.0.remove(&chunk);
         }
-        self.bearer(chunk).filter(|_| was_bearer)
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.gathered.iter().filter_map(|it| it.until).min()
+        self.bearer(chunk).filter(|bearer| *bearer < job)
     }
 }

@@ -15,6 +15,8 @@ use crate::store::{StoreError, StoreResult};
 pub enum Input {
     /// A job to run.
     Run(Assignment),
+    /// Unstarted jobs to run in one slot. They spend one credit, which is that of the last job.
+    RunChunk(Vec<Assignment>),
     /// The completions of a [`Report::Handover`] have to go alone: there is no claim, or it has failed.
     Record(Vec<Serial>),
     /// The answer to [`Report::Outlasted`]: this number of credits comes back unspent.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fair::HeldUp;
-use crate::id::{Generation, NodeId};
+use crate::id::{Generation, JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::pace::Pace;
@@ -43,6 +43,9 @@ pub struct Left {
     pub is_urgent: bool,
     /// How long it held a slot, or `None` if it was given back.
     pub ran: Option<Duration>,
+    /// The job in whose name the freed slot was charged: this one, or the last one of its chunk.
+    /// `None` while other jobs of its chunk remain.
+    pub charged_to: Option<JobId>,
 }
 
 /// The ends of attempts that are recorded together.

@@ -42,7 +42,7 @@ pub(super) struct First {
     /// When it came.
     pub(super) since: Instant,
     pub(super) is_suspect: bool,
-    /// Whether any other is started, in whatever stage.
+    /// For a suspect, whether any other job is started, in whatever stage.
     pub(super) is_any_here: bool,
 }
 

@@ -941,7 +941,7 @@ fn undoing_the_start_of_a_limited_job_asks_for_its_rate_token() {
 #[test]
 fn turns_share_a_slot_and_do_not_lose_it_to_the_next_job() {
     let mut executor = opened(1);
-    executor.config.chunk_rules.insert(spec(0).handler, ChunkRule::TURNS);
+    executor.config.turn_rules.insert(spec(0).handler, ChunkRule::TURNS);
     for n in 0..3 {
         let mut spec = spec(n);
         (spec.terms.serial, spec.terms.at_most_once) = (Some(n.to_string().into()), n == 2);
@@ -998,4 +998,50 @@ fn a_flow_is_not_resident_under_a_limit_or_on_its_last_attempt() {
         let refused = Effect::Slot { serial, is_granted: false };
         assert_eq!(turns(&mut executor, [(1, Input::Rest { serial })]), [refused]);
     }
+}
+
+fn chunk(jobs: std::ops::Range<u64>) -> Input {
+    Input::RunChunk(jobs.map(job).map(assignment).collect())
+}
+
+#[test]
+fn a_chunk_has_one_slot_and_one_credit_whichever_starts_are_refused() {
+    for (refused, is_reversed) in (0..8).flat_map(|mask| [(mask, false), (mask, true)]) {
+        let mut executor = opened(1);
+        assert_eq!(turns(&mut executor, [(0, chunk(0..3))]), [starts(0..3)]);
+        let mut jobs: Vec<u64> = (0..3).filter(|n| refused & (1 << n) == 0).collect();
+        for n in if is_reversed { [2, 1, 0] } else { [0, 1, 2] } {
+            assert_eq!((executor.in_hand(), executor.granted(), executor.running), (1, 1, 0));
+            executor.handle(
+                at_ms(0),
+                Input::StartAnswered { serial: Serial(n), may_run: jobs.contains(&n) },
+            );
+        }
+        for (nth, n) in jobs.iter().enumerate() {
+            let seat = Seat { chunk: claim(jobs[0]), nth, len: jobs.len() };
+            assert_eq!(executor.jobs[&Serial(*n)].seat, Some(seat));
+        }
+        if is_reversed {
+            jobs.reverse();
+        }
+        for n in &jobs {
+            assert_eq!((executor.in_hand(), executor.granted(), executor.running), (1, 1, 1));
+            executor.handle(at_ms(60), returned(*n));
+        }
+        assert_eq!((executor.in_hand(), executor.granted(), executor.running), (0, 0, 0));
+        let charges: Vec<_> = executor.left.iter().map(|it| it.charged_to).collect();
+        assert_eq!(charges, [None, None, Some(id(2))]);
+        let per_job = executor.credits.pace().service_us;
+        assert_eq!(per_job * jobs.len() as u64, executor.credits.service_us());
+    }
+}
+
+#[test]
+fn a_chunk_waits_unstarted_behind_a_suspect_and_a_drain_releases_all_its_jobs() {
+    let mut executor = opened(2);
+    executor.handle(at_ms(0), run(ClaimedJob { is_suspect: true, ..job(0) }));
+    assert_eq!(turns(&mut executor, [(0, chunk(1..3))]), [start(0)]);
+    let releases = [1, 2, 3, 4].map(|n| Effect::Release { claim: claim(n), generation: NOW });
+    assert_eq!(turns(&mut executor, [(0, Input::AwaitIdle), (0, chunk(3..5))]), releases);
+    assert_eq!(executor.in_hand(), 1);
 }

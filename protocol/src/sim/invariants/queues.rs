@@ -17,7 +17,10 @@ impl Invariant for ServedQueues {
             return Ok(());
         };
         for (queue, cap) in &jobs.sharing().queues {
-            let running = jobs.running_jobs().filter(|job| job.terms.queue == *queue).count();
+            let running = jobs
+                .running_jobs()
+                .filter(|(job, has_slot)| *has_slot && job.terms.queue == *queue)
+                .count();
             if running > *cap as usize {
                 return Err(format!("{running} jobs of queue {queue:?} run, {cap} may"));
             }

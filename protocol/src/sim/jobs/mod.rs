@@ -52,7 +52,9 @@ use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::Offer;
 
 pub(super) use messages::of_datagram;
-pub use messages::{Call, Message, Part, RequestId, Surrender, ToDeque, ToHandler, ToStealer};
+pub use messages::{
+    Call, Message, Part, Reply, RequestId, StepBegan, Surrender, ToDeque, ToHandler, ToStealer,
+};
 pub use periodic::Periodic;
 pub use play::{Act, Play};
 pub use runner::Turn;
@@ -107,6 +109,8 @@ pub enum Output {
     Disconnect,
     /// A handler was polled.
     Polled(Turn),
+    /// A flow has begun a step.
+    StepBegan(StepBegan),
     /// What became of a job that was to be accepted: the job that the store has for it, which is another one
     /// where that has its unique key.
     Accepted(JobId, Result<JobId, Refused>),
@@ -209,13 +213,13 @@ impl Jobs {
         let at = |name| if handlers.contains(&name) { RunsAt::Here } else { RunsAt::Elsewhere };
         let known = Kind::ALL.map(|kind| (kind.handler(), at(kind.handler())));
         let policies = handlers.names().map(|name| (name.clone(), config.retry)).collect();
-        let chunk_rules = config
+        let (turn_rules, chunk_rules) = config
             .chunks
             .iter()
             .map(|rule| (if rule.is_of_turns { Kind::Common } else { Kind::Rare }.handler(), *rule))
-            .collect();
+            .partition(|(_, rule)| rule.is_of_turns);
         let executor =
-            ExecutorConfig { slots: config.slots, shards: config.shards, policies, chunk_rules };
+            ExecutorConfig { slots: config.slots, shards: config.shards, policies, turn_rules };
         let capacity = config.deque.capacity;
         let generation = registered.generation;
         let leases = LeaseHolder::new(config.lease, me.clone(), registered, now, rng.u64(..), now);
@@ -228,7 +232,8 @@ impl Jobs {
                 known.into(),
                 config.sharing.clone(),
                 rng.u64(..),
-            ),
+            )
+            .with_chunks(chunk_rules),
             thief: Thief::new(me.clone(), StealConfig { capacity, ..config.steal }, rng.u64(..)),
             executor: Executor::new(executor),
             leases,
@@ -271,6 +276,7 @@ impl Jobs {
                 inputs.into_iter().for_each(|input| self.executor.handle(now, input));
             }
             Message::Handler(serial, answer) => self.answered(now, serial, answer),
+            Message::Hint(job, digest) => self.runner.hint(now, job, digest),
             Message::AuditExecutor(mut audit) => {
                 self.executor.audit(&mut audit);
                 self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));
@@ -463,14 +469,20 @@ impl Jobs {
         self.runner.stood_still()
     }
 
-    /// What they run.
-    pub(super) fn running_jobs(&self) -> impl Iterator<Item = &JobSpec> {
-        self.runner.runs.values().map(|run| &*run.job.spec)
+    /// Returns the running jobs, and for each whether it counts as a slot. One job of each chunk does.
+    pub(super) fn running_jobs(&self) -> impl Iterator<Item = (&JobSpec, bool)> {
+        let mut chunks = std::collections::BTreeSet::new();
+        let runs = self.runner.runs.values();
+        runs.map(move |run| (&*run.job.spec, run.seat.is_none_or(|it| chunks.insert(it.chunk))))
     }
 
     /// Returns the running jobs, and for each whether it leads a turn.
     pub(super) fn runs(&self) -> impl Iterator<Item = (JobId, bool)> {
-        self.runner.runs.values().map(|run| (run.job.spec.id, run.turn.is_some()))
+        self.runner
+            .runs
+            .values()
+            .filter(|run| !run.is_concluding())
+            .map(|run| (run.job.spec.id, run.turn.is_some()))
     }
 
     /// The handlers and queues of this node.
@@ -491,6 +503,11 @@ impl Jobs {
     /// What was told of handlers that nobody runs, and when, by this node's clock.
     pub(super) fn service_changes(&self) -> &[(Instant, ServiceChange)] {
         &self.service_changes
+    }
+
+    /// Returns how often a resident flow has got a slot again.
+    pub(super) fn resumptions(&self) -> u32 {
+        self.runner.resumptions
     }
 
     /// Claims that were taken up again without memory so far.

@@ -350,7 +350,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
                 .sort_by_key(|it| (Reverse(it.job.spec.priority), it.job.permit != Permit::Scarce));
         }
         for Taken { seq, job, .. } in taken.iter_mut().take(request.start) {
-            if job.may_start_at_once() {
+            if request.except.may_start(job) {
                 store.start(*seq)?;
                 job.started_in = Some(request.owner.generation);
             }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::{Apply, JobTable};
 use crate::handlers::HandlerSet;
-use crate::id::Owner;
 use crate::job::{ClaimedJob, JobState};
 use crate::store::affinity::{ClaimAndReport, Claimed, FinishAndClaim};
 use crate::store::claims::InMemory;
@@ -46,7 +45,7 @@ impl JobTable {
             self.claim_gated(now, m, &handlers)
         } else {
             let seqs = self.select(now, m, &handlers, &BTreeSet::new());
-            Claimed { jobs: self.claim_rows(now, &m.owner, seqs, m.start), ..Claimed::default() }
+            Claimed { jobs: self.claim_rows(now, m, seqs, m.start), ..Claimed::default() }
         };
         Ok(Claimed { left: self.turns.end_claim(), ..claimed })
     }
@@ -88,7 +87,7 @@ impl JobTable {
     pub(super) fn claim_rows(
         &mut self,
         now: StoreTime,
-        owner: &Owner,
+        ClaimDue { owner, except, .. }: &ClaimDue,
         seqs: Vec<u64>,
         start: usize,
     ) -> Vec<ClaimedJob> {
@@ -100,7 +99,7 @@ impl JobTable {
                 row.owner = Some(owner.node.clone());
                 row.issue_token(floor);
                 let mut job = row.claimed(now);
-                if at < start && job.may_start_at_once() {
+                if at < start && except.may_start(&job) {
                     (row.state, row.started_ms) = (JobState::Running, Some(now.unix_ms));
                     row.attempts += 1;
                     row.started = nth;

@@ -216,9 +216,7 @@ impl GatedJobs for Claiming<'_> {
     }
 
     fn take(&mut self, seq: u64, job: &mut ClaimedJob) -> Result<(), Infallible> {
-        if let Some(claimed) =
-            self.table.claim_rows(self.now, &self.request.owner, vec![seq], 0).pop()
-        {
+        if let Some(claimed) = self.table.claim_rows(self.now, self.request, vec![seq], 0).pop() {
             *job = claimed;
         }
         Ok(())

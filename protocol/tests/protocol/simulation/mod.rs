@@ -3,6 +3,7 @@
 mod affinity;
 mod bad_nodes;
 mod chaos;
+mod chunks;
 mod common;
 mod debounce;
 mod deploys;

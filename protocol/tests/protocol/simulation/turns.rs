@@ -1,17 +1,16 @@
-//! Durable actors and batch handlers under crashes, pauses, partitions and a flaky store.
+//! Durable actors under crashes, pauses, partitions and a flaky store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::{JobState, Recorded, Terms};
 use meshwork_protocol::jobs::executor::ChunkRule;
-use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
+use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::Lookup;
 use meshwork_protocol::store::turns::{ReadTurn, StateKey};
 
-use super::chaos::chaos_with;
-use super::jobs_common::{calm, ms, settle, settle_store, small, swim};
+use super::jobs_common::{calm, ms, settle_store, small, swim};
 
 #[test]
 fn every_payment_leaves_one_account_and_reaches_the_other_exactly_once() {
@@ -70,26 +69,4 @@ fn applied(world: &mut World, key: &str, jobs: Vec<JobId>) -> Vec<JobId> {
     replies.sort_unstable();
     assert_eq!(replies, applied.iter().copied().enumerate().collect::<Vec<_>>());
     applied
-}
-
-#[test]
-fn every_invariant_holds_for_jobs_that_run_in_chunks() {
-    for_seeds(RUNS / 8, |seed| {
-        let chunks = Some(ChunkRule { max_jobs: 4, max_wait: ms(300), is_of_turns: false });
-        let mut world = chaos_with(JobsConfig { chunks, ..small() }, seed, |world| {
-            for n in 0..60 {
-                let play = Play { attempts: vec![(ms(n % 7 * 60), Act::Succeed)] };
-                world.submit(
-                    0,
-                    Order {
-                        play,
-                        kind: Kind::Rare,
-                        due_after: ms(n / 6 * 900),
-                        ..Order::default()
-                    },
-                );
-            }
-        });
-        settle(&mut world);
-    });
 }

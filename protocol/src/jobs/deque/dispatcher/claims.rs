@@ -205,6 +205,7 @@ impl Dispatcher {
         let has_rivals = excludes_lanes || self.roles.mesh_peers() > self.roles.group().len();
         except.yields_except = has_rivals.then(|| self.places.overtaken(now));
         except.reserve = self.affinity.reserve(&self.router, self.need(news.priority));
+        except.gathered = self.gathering.handlers();
         except.by_age = freed.is_some() || self.places.is_yielding(now);
         let start = if self.may_start_early(None) { starts.min(max) } else { 0 };
         let starts = (start > 0).then(|| self.budget.reserve(now, start, false));

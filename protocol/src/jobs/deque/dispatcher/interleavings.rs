@@ -262,7 +262,7 @@ impl Model {
         let left: Vec<Left> = left
             .map(|Assignment { job, is_urgent, .. }| {
                 let ran = (!leaving.is_multiple_of(5)).then_some(Duration::from_millis(100));
-                Left { job: Arc::new(job), is_urgent, ran }
+                Left { charged_to: Some(job.spec.id), job: Arc::new(job), is_urgent, ran }
             })
             .collect();
         for Left { job, .. } in &left {
@@ -282,7 +282,12 @@ impl Model {
     fn resume(&mut self) {
         let Some(flow) = self.executor.iter_mut().find(|it| !it.is_limited) else { return };
         let (job, is_urgent) = (Arc::new(flow.job.clone()), std::mem::take(&mut flow.is_urgent));
-        let left = vec![Left { job: job.clone(), is_urgent, ran: Some(Duration::from_millis(1)) }];
+        let left = vec![Left {
+            charged_to: Some(job.spec.id),
+            job: job.clone(),
+            is_urgent,
+            ran: Some(Duration::from_millis(1)),
+        }];
         let rested = Report::Credit { more: 0, left, pace: self.pace };
         self.handle(Input::Reports(vec![rested, Report::Resumed(job)]));
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Dispatcher, Effect};
 use crate::job::{ClaimedJob, JobSpec};
+use crate::jobs::deque::gathering::Gathering;
 use crate::jobs::deque::order::{Deque, Entry};
 use crate::jobs::deque::places;
 use crate::jobs::nudge::Nudge;
@@ -78,11 +79,12 @@ impl Dispatcher {
         lasting.or_else(|| (!quarantine.admit(now, job)).then_some(Obstacle::Quarantine))
     }
 
-    /// Releases the queued jobs to which a new condition applies.
+    /// Releases the queued and gathered jobs to which a new condition applies.
     pub(super) fn release_excluded(&mut self, now: Instant) {
         let (exclusions, peers) = (&self.exclusions, self.router.peers());
         let obstacle = |job: &ClaimedJob| exclusions.obstacle(&job.spec, job.is_suspect, peers);
-        let entries = self.deque.take_where(|entry| obstacle(&entry.job).is_some());
+        let is_excluded = |entry: &Entry| obstacle(&entry.job).is_some();
+        let entries = take_where(now, &mut self.deque, &mut self.gathering, is_excluded);
         let reason = |entry: Entry| obstacle(&entry.job).map(|it| (entry, Reason::Obstacle(it)));
         self.release(now, entries.into_iter().filter_map(reason).collect());
     }
@@ -99,7 +101,8 @@ impl Dispatcher {
                 quarantine::Effect::Open => self.poller.nudged(now, Nudge::WAKE, &self.roles),
                 quarantine::Effect::Hold => {
                     let quarantine = &self.exclusions.quarantine;
-                    let held = self.deque.take_where(|entry| quarantine.holds(&entry.job.spec));
+                    let is_held = |entry: &Entry| quarantine.holds(&entry.job.spec);
+                    let held = take_where(now, &mut self.deque, &mut self.gathering, is_held);
                     self.release(now, all(held, Reason::Obstacle(Obstacle::Quarantine)));
                 }
             }
@@ -200,6 +203,19 @@ impl Dispatcher {
         // The delay lets the release reach the store first.
         self.nudge_groups(now, Nudge { priority, due_in: RIVAL_CHECK }, |_, _| true);
     }
+}
+
+/// Takes the jobs for which `is_so` holds out of their chunks and out of the deque.
+fn take_where(
+    now: Instant,
+    deque: &mut Deque,
+    gathering: &mut Gathering,
+    is_so: impl Fn(&Entry) -> bool,
+) -> Vec<Entry> {
+    let mut entries = gathering.take_where(&is_so);
+    entries.iter().for_each(|entry| deque.leave_chunk(now, &entry.job.spec));
+    entries.extend(deque.take_where(is_so));
+    entries
 }
 
 fn all(entries: Vec<Entry>, reason: Reason) -> Vec<(Entry, Reason)> {

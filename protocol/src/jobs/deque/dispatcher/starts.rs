@@ -33,11 +33,17 @@ impl Dispatcher {
     pub(super) fn add(&mut self, now: Instant, entries: Vec<Entry>) {
         for entry in self.admit(now, entries) {
             let ClaimedJob { spec, is_suspect, .. } = &entry.job;
+            if let Some(old) = self.gathering.take_superseded(&entry) {
+                self.deque.leave_chunk(now, &old.job.spec);
+            } else if self.gathering.contains(&spec.id) {
+                continue;
+            }
             // Outside a batch, the next credit comes with the next free slot.
             if self.pace.is_batching
                 && self.is_urgent(&entry.job)
                 && self.obstacle(spec, *is_suspect).is_none()
                 && !self.deque.contains(&spec.id)
+                && !self.gathering.accepts(&entry.job)
             {
                 self.bypass(now, entry, true);
             } else {
@@ -48,13 +54,20 @@ impl Dispatcher {
         }
     }
 
-    /// Spends the credits on queued jobs.
+    /// Spends the credits on queued jobs and due chunks.
     pub(super) fn feed_executor(&mut self, now: Instant) {
-        while self.budget.credits() > 0
-            && let Some(entry) = self.deque.pop(now)
-        {
-            let is_urgent = self.is_urgent(&entry.job);
-            self.run(now, entry, is_urgent);
+        while self.budget.credits() > 0 {
+            if self.run_chunk(now) {
+                continue;
+            }
+            let Some(entry) = self.deque.take_next(now) else { break };
+            if self.gathering.accepts(&entry.job) {
+                self.gather(now, entry);
+            } else {
+                self.deque.enter(now, &entry.job, true);
+                let is_urgent = self.is_urgent(&entry.job);
+                self.run(now, entry, is_urgent);
+            }
         }
         self.deque.handle_timeout(now);
         if let Some(priority) = self.deque.take_awaited(now) {
@@ -69,20 +82,36 @@ impl Dispatcher {
     }
 
     fn run(&mut self, now: Instant, entry: Entry, is_urgent: bool) {
+        self.observe_wait(now, &entry);
+        let has_credit = self.budget.enter(&entry.job, is_urgent);
+        let assignment = self.assign(now, entry, is_urgent, has_credit);
+        self.to_executor.push(executor::Input::Run(assignment));
+    }
+
+    /// Records for load shedding how long a job has waited for its turn.
+    pub(super) fn observe_wait(&mut self, now: Instant, entry: &Entry) {
+        // How long a stolen job had waited elsewhere is not known.
+        if !entry.stolen {
+            let waited = entry.job.due_for + now.saturating_since(entry.queued_at);
+            self.overload.observe(now, &entry.job.spec.tenant, waited);
+        }
+    }
+
+    /// Counts a job that goes to the executor, and returns its assignment.
+    pub(super) fn assign(
+        &mut self,
+        now: Instant,
+        entry: Entry,
+        is_urgent: bool,
+        has_credit: bool,
+    ) -> Assignment {
         let Entry { job, owned, queued_at, stolen } = entry;
         let waited = now.saturating_since(queued_at);
         self.counters.local_pops += 1;
         self.counters.keyed_jobs += u64::from(job.spec.key.is_some());
         self.counters.keyed_jobs_on_owner += u64::from(job.spec.key.is_some() && owned);
-        // How long a stolen job had waited elsewhere is not known.
-        if !stolen {
-            self.overload.observe(now, &job.spec.tenant, job.due_for + waited);
-        }
-        let (generation, has_credit) = (self.owner.generation, self.budget.enter(&job, is_urgent));
-        let is_limited = self.deque.has_limits(&job.spec);
-        let assignment =
-            Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited };
-        self.to_executor.push(executor::Input::Run(assignment));
+        let (generation, is_limited) = (self.owner.generation, self.deque.has_limits(&job.spec));
+        Assignment { job, generation, waited, stolen, is_urgent, has_credit, is_limited }
     }
 
     // The start budget.
@@ -93,6 +122,7 @@ impl Dispatcher {
         let shares = self.deque.shares();
         let is_unrestricted = match job {
             None => !self.deque.has_any_limits() && !shares.may_any_crowd(),
+            Some(job) if self.gathering.rule(job).is_some() => false,
             Some(job) => {
                 // Jobs are charged only once their insert is answered.
                 let is_charged = self.budget.starting_since().is_none();
@@ -103,11 +133,12 @@ impl Dispatcher {
         is_unrestricted && !self.budget.has_suspect() && !self.exclusions.quarantine.is_holding()
     }
 
-    /// Returns the credits that a store request may use: none while a queued job could run, and none
-    /// of those that the executor has granted only to fill a batch.
+    /// Returns the credits that a store request may use: none while a queued job or a chunk could run,
+    /// and none of those that the executor has granted only to fill a batch.
     pub(super) fn free_credits(&self) -> usize {
         let credits = self.budget.credits().saturating_sub(self.pace.spare_credits);
-        if self.deque.may_begin() == 0 { credits } else { 0 }
+        let is_wanted = self.deque.may_begin() > 0 || self.startable_chunks().next().is_some();
+        if is_wanted { 0 } else { credits }
     }
 
     /// Returns how many more jobs of this priority may be urgent. They get at most half of the slots,
@@ -193,7 +224,10 @@ impl Dispatcher {
 
     fn leave(&mut self, now: Instant, left: &Left) {
         self.budget.leave(left);
-        self.deque.leave(now, &left.job.spec, left.ran);
+        match &left.charged_to {
+            Some(charged_to) => self.deque.free_slot(now, &left.job.spec, charged_to, left.ran),
+            None => self.deque.leave_chunk(now, &left.job.spec),
+        }
         if left.ran.is_some() {
             return self.places.finished(left);
         }

@@ -1,5 +1,6 @@
 //! Tests each dispatcher rule by asserting its exact effects.
 
+mod chunks;
 mod claims;
 mod places;
 mod polling;
@@ -743,7 +744,12 @@ fn of(n: u64, tenant: &str) -> JobSpec {
 
 /// Reports that a job has run and left the executor.
 fn left(it: &Dispatcher, job: ClaimedJob) -> Report {
-    let left = Left { job: Arc::new(job), is_urgent: false, ran: Some(Duration::from_millis(1)) };
+    let left = Left {
+        charged_to: Some(job.spec.id),
+        job: Arc::new(job),
+        is_urgent: false,
+        ran: Some(Duration::from_millis(1)),
+    };
     Report::Credit { more: 1, left: vec![left], pace: it.pace }
 }
 

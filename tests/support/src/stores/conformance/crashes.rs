@@ -211,3 +211,20 @@ pub(super) async fn a_claim_can_leave_out_suspects(t: Subject) {
     }
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 3, 2), (id(2), 3, 2)]);
 }
+
+pub(super) async fn a_claim_starts_no_job_that_waits_for_a_chunk(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    let (own, other) = (spec(0).handler, "other".parse().unwrap());
+    for (n, gathered, serial, starts) in
+        [(1, &own, None, false), (2, &own, Some("s"), true), (3, &other, None, true)]
+    {
+        let mut spec = spec(n);
+        spec.terms.serial = serial.map(Into::into);
+        insert(&t.store, &a, vec![NewJob { spec: spec.into(), claim: false, ..claimed(n, &a) }])
+            .await;
+        let except = AtLimit { gathered: [gathered.clone()].into(), ..AtLimit::default() }.into();
+        let jobs =
+            ask(&t.store, ClaimDue { owner: a.clone(), max: 1, start: 1, except }).await.unwrap();
+        assert_eq!((jobs[0].spec.id, jobs[0].started_in.is_some()), (id(n), starts));
+    }
+}

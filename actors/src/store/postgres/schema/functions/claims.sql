@@ -120,9 +120,10 @@ BEGIN
 END $$;
 
 -- Claims locked jobs, the nth one with the stamp `first_stamp + nth`. The first `starts` of them also start, unless they
--- have terms that a start has to check. Older nodes do not expect that of jobs with a serial or unique key.
+-- have terms that a start has to check, or wait for a chunk. Older nodes do not expect a claim to start jobs with a
+-- serial or unique key.
 CREATE OR REPLACE FUNCTION meshwork.claim_locked(
-    me meshwork.caller, first_stamp bigint, chosen meshwork.candidate[], starts integer, starts_serial boolean
+    me meshwork.caller, first_stamp bigint, chosen meshwork.candidate[], starts integer, request jsonb
 ) RETURNS bytea[] LANGUAGE plpgsql AS $$
 DECLARE
     jobs bytea[];
@@ -131,8 +132,8 @@ BEGIN
         UPDATE meshwork.job_states s SET
             state = {CLAIMED}, owner = me.node, token = greatest(s.token + 1, me.token_floor), stamp = first_stamp + u.ordinality,
             due_by = s.due_by & {CLOCK_BIT}, started_ms = me.unix_ms,
-            started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j, starts_serial) THEN first_stamp + u.ordinality END,
-            attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j, starts_serial))::integer
+            started = CASE WHEN u.ordinality <= starts AND meshwork.may_start(s, j, request) THEN first_stamp + u.ordinality END,
+            attempts = s.attempts + (u.ordinality <= starts AND meshwork.may_start(s, j, request))::integer
         FROM unnest(chosen) WITH ORDINALITY u JOIN meshwork.jobs j ON j.id = ANY (ARRAY[u.id])
         -- A locked row does not move.
         WHERE s.ctid = u.place
@@ -142,10 +143,11 @@ BEGIN
     RETURN jobs;
 END $$;
 
-CREATE OR REPLACE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.jobs, starts_serial boolean)
+CREATE OR REPLACE FUNCTION meshwork.may_start(s meshwork.job_states, j meshwork.jobs, request jsonb)
 RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT NOT s.suspect AND NOT j.at_most_once AND j.expires_at_ms IS NULL AND j.expires_after_ms IS NULL
-        AND (starts_serial OR s.unique_key IS NULL AND s.serial_key IS NULL)
+        AND (s.unique_key IS NULL AND s.serial_key IS NULL OR request @> '{"starts_serial": true}')
+        AND (request -> 'gathered' ? j.handler AND s.serial_key IS NULL) IS NOT TRUE
 $$;
 
 -- The progress of a claim.
@@ -272,7 +274,7 @@ BEGIN
         IF cardinality(chosen) > 0 THEN
             claim.jobs := claim.jobs || meshwork.claim_locked(
                 me, first_stamp + cardinality(claim.jobs), coalesce(urgent_first, chosen),
-                (request -> 'start')::integer - cardinality(claim.jobs), request @> '{"starts_serial": true}'
+                (request -> 'start')::integer - cardinality(claim.jobs), request
             );
             EXIT WHEN most - cardinality(claim.jobs) = room;
             last_served := (chosen[cardinality(chosen)]).tenant;
@@ -426,7 +428,7 @@ BEGIN
         THEN
             jobs := meshwork.claim_locked(
                 me, first_stamp, ARRAY[ROW(next.id, next.ctid, 0, 0, true, '', false)::meshwork.candidate],
-                (request -> 'start')::integer, request @> '{"starts_serial": true}'
+                (request -> 'start')::integer, request
             );
             memory := jsonb_set(memory, '{claims}', to_jsonb(claims));
         END IF;

@@ -1,0 +1,87 @@
+//! Fills the chunks of batch handlers, and decides when each goes to the executor.
+//!
+//! A job joins a chunk at the moment when it would have gone to the executor, but spends no credit and
+//! stays an unstarted claim. A node whose slots are busy therefore gathers nothing. A due chunk gets the
+//! next credit for which its tenant and its queue have a slot, unless a higher priority is queued.
+//!
+//! The node is not notified when a claimed job is cancelled, expires or is paused. The store refuses its
+//! start, and the chunk runs without it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Dispatcher;
+use crate::id::HandlerName;
+use crate::job::JobSpec;
+use crate::jobs::deque::gathering::{Chunk, Gathering};
+use crate::jobs::deque::order::Entry;
+use crate::jobs::executor::{self, ChunkRule};
+use crate::time::Instant;
+
+impl Dispatcher {
+    /// Sets the batch handlers of a new dispatcher.
+    #[must_use]
+    pub fn with_chunks(mut self, mut rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
+        for (handler, rule) in &mut rules {
+            // A larger chunk could never fill.
+            let limit = self.deque.gates().concurrency_of(handler).unwrap_or(u32::MAX);
+            rule.max_jobs = rule.max_jobs.min(limit as usize);
+        }
+        rules.retain(|_, rule| rule.max_jobs > 1 && !rule.is_of_turns);
+        self.gathering = Gathering::new(rules);
+        self
+    }
+
+    /// Adds a job that was taken from the deque to its chunk.
+    pub(super) fn gather(&mut self, now: Instant, entry: Entry) {
+        // The time that a chunk takes to fill is no sign of overload.
+        self.observe_wait(now, &entry);
+        self.deque.join_chunk(now, &entry.job.spec);
+        let limited = self.deque.limited(&entry.job.spec);
+        self.gathering.add(now, entry, limited);
+    }
+
+    /// Iterates over the chunks that need only a credit.
+    pub(super) fn startable_chunks(&self) -> impl Iterator<Item = (u64, &Chunk)> {
+        self.gathering.due().filter(|(_, chunk)| self.deque.has_slot_for(chunk.first()))
+    }
+
+    /// Spends a credit on a chunk, if one is next. Returns whether it did.
+    pub(super) fn run_chunk(&mut self, now: Instant) -> bool {
+        let Some((number, first)) = self.next_chunk(now) else { return false };
+        // Queued jobs that fit into this call need no slot of their own, so they do not wait for their turn.
+        let similar = self.gathering.is_open(number).then(|| self.deque.similar(&first));
+        for job in similar.unwrap_or_default() {
+            let fits =
+                |it: &Entry| self.gathering.is_open(number) && self.gathering.accepts(&it.job);
+            if let Some(entry) = self.deque.take_if(&job, fits) {
+                self.gather(now, entry);
+            }
+        }
+        let jobs = self.gathering.take_from(number, |_| true);
+        self.deque.start_chunk(now, &jobs);
+        let has_credit = self.budget.enter(&jobs[0].job, false);
+        let jobs = jobs.into_iter().map(|it| self.assign(now, it, false, has_credit)).collect();
+        self.to_executor.push(executor::Input::RunChunk(jobs));
+        true
+    }
+
+    /// Returns the number and the first job of the chunk that goes before the next queued job. As in the
+    /// deque, higher priorities overtake it fewer than `front_every` times.
+    fn next_chunk(&mut self, now: Instant) -> Option<(u64, Arc<JobSpec>)> {
+        if self.gathering.is_empty() {
+            return None;
+        }
+        self.deque.handle_timeout(now);
+        let (oldest, _) = self.startable_chunks().next()?;
+        let overtaken = self.gathering.overtaken.saturating_add(1);
+        let is_overdue =
+            (1..=overtaken).contains(&self.config.front_every) || self.gathering.is_full();
+        let queued = self.deque.next_priority().filter(|_| !is_overdue);
+        let next = self.startable_chunks().find(|(_, chunk)| Some(chunk.priority) >= queued);
+        let next = next.map(|(number, chunk)| (number, chunk.first().clone()));
+        let is_oldest = next.as_ref().is_some_and(|(number, _)| *number == oldest);
+        self.gathering.overtaken = if is_oldest { 0 } else { overtaken };
+        next
+    }
+}

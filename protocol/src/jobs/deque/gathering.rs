@@ -1,0 +1,182 @@
+//! Holds the claimed jobs of batch handlers while their *chunks* fill.
+//!
+//! A chunk is *due* once it is full or has waited long enough. It accepts further jobs until it is full
+//! or taken. While the chunks together have reached [`GATHERED_MAX`], all of them are due.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::order::Entry;
+use super::places;
+use super::tenants::Limited;
+use crate::id::{HandlerName, JobId, Tenant};
+use crate::job::{ClaimedJob, JobSpec};
+use crate::jobs::executor::ChunkRule;
+use crate::store::limits::{CHUNK_BYTES_MAX, GATHERED_MAX};
+use crate::time::Instant;
+
+/// What the jobs of a chunk have in common. A capped queue has its own chunks, which take its slots.
+type Kind = (Tenant, HandlerName, Limited);
+
+/// Jobs that will share a call. There is at least one.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    kind: Kind,
+    jobs: Vec<Entry>,
+    bytes: usize,
+    due_at: Instant,
+    /// The highest priority that has joined.
+    pub(super) priority: i16,
+}
+
+impl Chunk {
+    pub(super) fn first(&self) -> &Arc<JobSpec> {
+        &self.jobs[0].job.spec
+    }
+}
+
+/// The chunks that have not gone to the executor, each with a number.
+#[derive(Debug, Default)]
+pub(super) struct Gathering {
+    rules: BTreeMap<HandlerName, ChunkRule>,
+    chunks: BTreeMap<u64, Chunk>,
+    last_number: u64,
+    /// The chunk of each kind that is not full.
+    open: BTreeMap<Kind, u64>,
+    by_due: BTreeSet<(Instant, u64)>,
+    by_job: HashMap<JobId, u64>,
+    bytes: usize,
+    now: Instant,
+    /// How many jobs of higher priorities have gone before a due chunk.
+    pub(super) overtaken: u32,
+}
+
+impl Gathering {
+    pub(super) fn new(rules: BTreeMap<HandlerName, ChunkRule>) -> Self {
+        Self { rules, ..Self::default() }
+    }
+
+    pub(super) fn handlers(&self) -> BTreeSet<HandlerName> {
+        self.rules.keys().cloned().collect()
+    }
+
+    /// Returns the rule by which a job is gathered, unless it is a crash suspect.
+    pub(super) fn rule(&self, job: &JobSpec) -> Option<ChunkRule> {
+        self.rules.get(&job.handler).copied().filter(|_| job.terms.may_be_gathered())
+    }
+
+    /// Whether a job waits for a chunk. A crash suspect runs alone.
+    pub(super) fn accepts(&self, job: &ClaimedJob) -> bool {
+        self.rule(&job.spec).is_some() && !job.is_suspect
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.by_job.len() + self.bytes / 16_384 >= GATHERED_MAX
+    }
+
+    pub(super) fn is_open(&self, number: u64) -> bool {
+        self.open.get(&self.chunks[&number].kind) == Some(&number)
+    }
+
+    pub(super) fn contains(&self, job: &JobId) -> bool {
+        self.by_job.contains_key(job)
+    }
+
+    /// Adds a job that is [accepted](Self::accepts), and whose id is not here.
+    pub(super) fn add(&mut self, now: Instant, entry: Entry, limited: Limited) {
+        let spec = &entry.job.spec;
+        let (rule, bytes) = (self.rules[&spec.handler], spec.arguments.len());
+        let kind = (spec.tenant.clone(), spec.handler.clone(), limited);
+        if let Some(&open) = self.open.get(&kind)
+            && self.chunks[&open].bytes + bytes > CHUNK_BYTES_MAX
+        {
+            self.close(now, open);
+        }
+        let number = *self.open.entry(kind.clone()).or_insert(self.last_number + 1);
+        self.last_number = self.last_number.max(number);
+        // Other jobs may be waiting for its places under mesh-wide limits.
+        let wait =
+            places::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
+        let empty = Chunk {
+            kind,
+            jobs: Vec::new(),
+            bytes: 0,
+            due_at: Instant::FAR_FUTURE,
+            priority: i16::MIN,
+        };
+        let chunk = self.chunks.entry(number).or_insert(empty);
+        self.by_job.insert(spec.id, number);
+        self.bytes += bytes;
+        chunk.bytes += bytes;
+        chunk.priority = chunk.priority.max(spec.priority);
+        chunk.jobs.push(entry);
+        if chunk.jobs.len() >= rule.max_jobs {
+            self.close(now, number);
+        } else {
+            self.make_due_by(now + wait, number);
+        }
+    }
+
+    fn close(&mut self, now: Instant, number: u64) {
+        self.open.remove(&self.chunks[&number].kind);
+        self.make_due_by(now, number);
+    }
+
+    fn make_due_by(&mut self, at: Instant, number: u64) {
+        if let Some(chunk) = self.chunks.get_mut(&number).filter(|chunk| at < chunk.due_at) {
+            self.by_due.remove(&(std::mem::replace(&mut chunk.due_at, at), number));
+            self.by_due.insert((at, number));
+        }
+    }
+
+    /// Iterates over the due chunks and their numbers, in the order in which they became due.
+    pub(super) fn due(&self) -> impl Iterator<Item = (u64, &Chunk)> {
+        let due = self.by_due.iter().take_while(|(at, _)| *at <= self.now || self.is_full());
+        due.map(|(_, number)| (*number, &self.chunks[number]))
+    }
+
+    /// Takes the jobs of one chunk for which `is_so` holds.
+    pub(super) fn take_from(&mut self, number: u64, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let Some(chunk) = self.chunks.get_mut(&number) else { return Vec::new() };
+        let taken: Vec<Entry> = chunk.jobs.extract_if(.., |entry| is_so(entry)).collect();
+        for spec in taken.iter().map(|entry| &entry.job.spec) {
+            self.by_job.remove(&spec.id);
+            self.bytes -= spec.arguments.len();
+            chunk.bytes -= spec.arguments.len();
+        }
+        if chunk.jobs.is_empty() {
+            if self.open.get(&chunk.kind) == Some(&number) {
+                self.open.remove(&chunk.kind);
+            }
+            self.by_due.remove(&(chunk.due_at, number));
+            self.chunks.remove(&number);
+        }
+        taken
+    }
+
+    /// Takes the jobs of all chunks for which `is_so` holds.
+    pub(super) fn take_where(&mut self, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let numbers: Vec<u64> = self.chunks.keys().copied().collect();
+        numbers.into_iter().flat_map(|number| self.take_from(number, &is_so)).collect()
+    }
+
+    /// Takes the older claim of a job that was claimed again.
+    pub(super) fn take_superseded(&mut self, new: &Entry) -> Option<Entry> {
+        let id = new.job.spec.id;
+        let number = *self.by_job.get(&id)?;
+        self.take_from(number, |old| old.job.spec.id == id && new.supersedes(old)).pop()
+    }
+
+    pub(super) fn advance(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    /// Returns when the next chunk becomes due.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.by_due.range((self.now, u64::MAX)..).next().map(|(at, _)| *at)
+    }
+}

@@ -1,0 +1,96 @@
+//! Batch handlers under limits, crashes, pauses, partitions and a flaky store.
+
+use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, Tenants};
+use meshwork_protocol::job::{Due, JobState, Terms};
+use meshwork_protocol::jobs::executor::ChunkRule;
+use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
+use meshwork_protocol::sim::{Faults, Order, RUNS, World, for_seeds};
+
+use super::chaos::chaos_with;
+use super::jobs_common::{mail, ms, settle, settle_store, small, swim};
+
+fn config(max_jobs: usize, wait_ms: u64) -> JobsConfig {
+    let chunks = Some(ChunkRule { max_jobs, max_wait: ms(wait_ms), is_of_turns: false });
+    JobsConfig { chunks, ..small() }
+}
+
+/// A job of the batch handler.
+fn order(takes_ms: u64, act: Act) -> Order {
+    Order {
+        play: Play { attempts: vec![(ms(takes_ms), act)] },
+        kind: Kind::Rare,
+        ..Order::default()
+    }
+}
+
+#[test]
+fn every_invariant_holds_for_jobs_that_run_in_chunks() {
+    for_seeds(RUNS / 8, |seed| {
+        let mut world = chaos_with(config(4, 300), seed, |world| {
+            for n in 0..60 {
+                world.submit(
+                    0,
+                    Order { due_after: ms(n / 6 * 900), ..order(n % 7 * 60, Act::Succeed) },
+                );
+            }
+        });
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
+    for_seeds(RUNS / 8, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let others = TenantOptions::new().concurrency(rng.u32(1..3)).rate(20, ms(1_000));
+        let limits = Limits { concurrency: Some(rng.u32(2..12)), rate: None };
+        let sharing = Sharing {
+            tenants: Tenants { others, ..Tenants::default() },
+            handlers: [("rare".parse().unwrap(), limits)].into(),
+            queues: [(Some(mail()), 1)].into(),
+        };
+        let config = JobsConfig { sharing, ..config(4, 150 * rng.u64(..3)) };
+        let mut world = chaos_with(config, seed, |world| {
+            for n in 0..80 {
+                let act = [Act::Retry, Act::Block].get(rng.usize(..16)).copied();
+                let mut job = order(rng.u64(..200), act.unwrap_or(Act::Succeed));
+                job.tenant = ["one", "slow"][rng.usize(..2)].parse().unwrap();
+                (job.priority, job.max_attempts) = (rng.i16(0..2), rng.u32(1..4));
+                job.terms.queue = rng.bool().then(mail);
+                let due_ms = n / 16 * 1_500;
+                job.terms.expires = (n % 7 == 0).then_some(Due::After { ms: due_ms + 100 });
+                world.submit(0, Order { due_after: ms(due_ms), ..job });
+            }
+        });
+        settle(&mut world);
+    });
+}
+
+#[test]
+fn a_crash_while_a_chunk_fills_costs_its_jobs_nothing() {
+    for_seeds(RUNS / 16, |seed| {
+        let mut world =
+            World::mesh_with_jobs(seed, swim(), config(50, 2_500), Faults::lossy(0.0), 1);
+        world.run_for(ms(1_000));
+        // Some are claimed by their insert, and the others from the store.
+        let job = |n: u64| Order {
+            max_attempts: 1,
+            due_after: ms(n % 2 * 100),
+            ..order(10, Act::Succeed)
+        };
+        let jobs: Vec<_> = (0..30).map(|n| world.submit(0, job(n))).collect();
+        let terms = Terms { expires: Some(Due::After { ms: 2_000 }), ..Terms::default() };
+        let expiring = world.submit(0, Order { terms, ..job(0) });
+        world.run_for(ms(1_500));
+        let row = |world: &mut World, job| world.row_of(job).map(|it| (it.state, it.attempts));
+        for job in &jobs {
+            assert_eq!(row(&mut world, *job), Some((JobState::Claimed, 0)));
+        }
+        world.crash(0);
+        settle_store(&mut world);
+        for job in &jobs {
+            assert_eq!(row(&mut world, *job), Some((JobState::Succeeded, 1)));
+        }
+        assert_eq!(world.row_of(expiring).unwrap().attempts, 0);
+    });
+}
