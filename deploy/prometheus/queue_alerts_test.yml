@@ -177,3 +177,19 @@ tests:
             exp_annotations:
               summary: The queue counts are 20m 0s old
               action: Alerts and autoscaling are using outdated counts. Look on the dashboard's overview for the store's error, and check whether the database is overloaded.
+
+  # Flows halt after 5 minutes, and are resumed after 10.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_halted_flows{instance="a"}', values: 0+0x4 3+0x4 0+0x4}
+      - {series: 'meshwork_halted_flows{instance="b"}', values: 0+0x4 3+0x4 0+0x4}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MeshworkFlowsHalted, exp_alerts: []}
+      - eval_time: 8m
+        alertname: MeshworkFlowsHalted
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Flows are halted, and wait for an operator
+              action: Read the errors with `meshwork jobs --halted`, fix the cause, and run `meshwork retry --halted`. Cancel a flow to compensate it instead.
+      - {eval_time: 11m, alertname: MeshworkFlowsHalted, exp_alerts: []}

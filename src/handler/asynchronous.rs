@@ -14,9 +14,9 @@ use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::steps::running::RenewsAttempts;
 use super::steps::supervisor::supervise;
-use super::{DataType, JobContext, JobError, arguments, end_of};
+use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 #[cfg(feature = "postgres")]
-use super::{TRANSACTIONS, transaction};
+use super::{TRANSACTIONS, steps::kin::check_result, transaction};
 
 /// An async function that runs jobs of one type.
 ///
@@ -66,9 +66,9 @@ where
     }
 }
 
-/// Like [`end_of`], but a result that cannot be stored is the mistake of a flow that has done its work.
+/// Like [`checked_end_of`], but a result that cannot be stored is a mistake if the job is a flow.
 fn end_of_flow<J: Job>(cx: &JobContext, returned: Result<J::Output, JobError>) -> AttemptEnd {
-    let (has_result, end) = (returned.is_ok(), end_of::<J>(returned));
+    let (has_result, end) = (returned.is_ok(), checked_end_of::<J>(cx, returned));
     if let (true, AttemptEnd::Permanent(error)) = (has_result, &end)
         && let Some(mut flow) = cx.0.steps.get()
     {
@@ -111,7 +111,8 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Ar
                 let handler = self.handler.clone();
                 Box::pin(transaction::run(attempt, limit, async move |attempt| {
                     let cx = JobContext(attempt);
-                    end_of_flow::<J>(&cx, handler.call(job, &cx).await)
+                    let end = end_of_flow::<J>(&cx, handler.call(job, &cx).await);
+                    check_result(&cx, end).await
                 }))
             }
             Ok(job) => {

@@ -18,7 +18,7 @@ use super::not_begun::not_begun;
 use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::steps::state::verdict;
-use super::{DataType, JobContext, JobError, arguments, end_of};
+use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 
 /// A synchronous function that runs jobs of one type on a pool thread, which it may block.
 ///
@@ -99,10 +99,9 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> Runner for BlockingRunn
             // The caller may have given up.
             let _ = begins.send(());
             attempt_log::CURRENT.sync_scope(log, || {
-                arguments::<J>(&attempt).map_or_else(
-                    |end| end,
-                    |job| end_of::<J>(handler.call(job, &JobContext(attempt))),
-                )
+                let cx = JobContext(attempt);
+                arguments::<J>(&cx.0)
+                    .map_or_else(|end| end, |job| checked_end_of::<J>(&cx, handler.call(job, &cx)))
             })
         });
         Box::pin(run_in_thread(begun, at_most_once, limit, run))

@@ -30,6 +30,7 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::runner::Attempt;
+use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::limits::RESULT_BYTES_MAX;
@@ -460,11 +461,26 @@ pub(crate) fn arguments<J: Job>(attempt: &Attempt) -> Result<J, AttemptEnd> {
 
 /// How an attempt ended whose handler returned this.
 pub(crate) fn end_of<J: Job>(returned: Result<J::Output, JobError>) -> AttemptEnd {
-    let output = match returned {
-        Ok(output) => output,
-        Err(error) => return error.into_end(),
-    };
-    match serde_json::to_string(&output) {
+    returned.map_or_else(JobError::into_end, |output| encode(&output))
+}
+
+/// Like [`end_of`], and notes whether JSON changes the result, which is an error for a child.
+pub(crate) fn checked_end_of<J: Job>(
+    cx: &JobContext,
+    returned: Result<J::Output, JobError>,
+) -> AttemptEnd {
+    let Ok(output) = &returned else { return end_of::<J>(returned) };
+    let end = encode(output);
+    if let AttemptEnd::Succeeded(json) = &end
+        && let Err(problem) = check_options(output, json)
+    {
+        cx.0.steps.lossy_result.get_or_init(|| problem);
+    }
+    end
+}
+
+fn encode(output: &impl serde::Serialize) -> AttemptEnd {
+    match serde_json::to_string(output) {
         Ok(json) if json.len() <= RESULT_BYTES_MAX => AttemptEnd::Succeeded(Arc::from(json)),
         Ok(json) => AttemptEnd::Permanent(format!(
             "the job's result is {} bytes as JSON, but the limit is {RESULT_BYTES_MAX}; store large results elsewhere and return a reference",

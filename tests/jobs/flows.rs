@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use meshwork::prelude::*;
 use meshwork::testing::{self, TestMesh};
-use meshwork::{Batch, JobId, JobState, MeshBuilder, SendSignal, Signal};
+use meshwork::{
+    Batch, EnqueueError, JobId, JobState, MeshBuilder, SendFirstOf, SendSignal, Signal, SignalError,
+};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -422,6 +424,9 @@ async fn starts_of_a_parent(configure: fn(MeshBuilder) -> MeshBuilder) -> usize 
             let child = sendable(cx.start_child(&format!("child {nth}"), note("a"))).await?;
             sendable(cx.outcome(&format!("outcome {nth}"), &child)).await?;
         }
+        sendable(cx.compensate("refund", note("refund"))).await?;
+        let events = SendFirstOf::new().signal(|Paid(cents)| cents).timeout(Duration::ZERO, 7);
+        assert_eq!(sendable(cx.first_of_send("first", events)).await?, 7);
         sendable(cx.receive::<Paid>("paid", Duration::ZERO)).await.map(|_| String::new())
     });
     let mesh = configure(node.bind("127.0.0.1:0").slots(1)).start().await.unwrap();
@@ -535,4 +540,129 @@ async fn a_run_that_has_done_its_work_continues_after_its_deadline() {
     })
     .await;
     assert_eq!(result(&test, &ticket).await, "done");
+}
+
+#[derive(Serialize, Deserialize)]
+struct Divide(f64);
+
+impl Job for Divide {
+    const NAME: &'static str = "divide";
+    type Output = Option<f64>;
+}
+
+#[actix::test]
+async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
+    let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
+        |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
+        |node| node.job_blocking(|Divide(by)| Ok(Some(0.0 / by))),
+        |node| {
+            let all = async |jobs: meshwork::Chunk<Divide>| {
+                Ok(jobs.iter().map(|(by, _)| Ok(Some(0.0 / by.0))).collect())
+            };
+            node.job_chunked(all, JobOptions::new())
+        },
+    ];
+    for register in kinds {
+        let parent = node("a", &Log::default(), async |cx: JobContext| {
+            let children =
+                cx.start_children("all", [1.0, 0.0].map(|by| Enqueue::new(&Divide(by)))).await?;
+            Ok(format!("{:?}", cx.outcomes("ends", &children).await?))
+        });
+        let mesh = register(parent).bind("127.0.0.1:0").start().await.unwrap();
+        let seen = mesh.call(Enqueue::new(&Flow)).await.unwrap();
+        assert!(seen.contains("Some(0.0)") && seen.contains("becomes `None`"), "{seen}");
+        assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
+    }
+}
+
+/// The root has the key `s`. Its grandchild fails, and the root then needs the key `other`.
+#[actix::test]
+async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadlocks() {
+    for other in ["nobody", "child", "grandchild", "compensation"] {
+        let month = move |name, nth| {
+            let job = Enqueue::new(&Month(nth));
+            if name == other { job.serial("other") } else { job }
+        };
+        let log = Log::default();
+        let root = || {
+            node("a", &log, move |cx: JobContext| async move {
+                cx.outcome("tried", &cx.start_child("try", month("child", 1)).await?).await?;
+                let next = cx.start_child("next", note("next").serial("other")).await?;
+                cx.outcome("done", &next).await.map(|_| "done".into())
+            })
+        };
+        let descendant = move |Month(nth), cx: JobContext| async move {
+            if nth == 1 {
+                let child = cx.start_child("try", month("grandchild", 2)).await?;
+                return cx.outcome("tried", &child).await.map(|_| 0);
+            }
+            if other == "compensation" {
+                cx.compensate("release", note("release").serial("other")).await?;
+            }
+            if let Err(error) = cx.compensate("refund", note("refund").serial("s")).await {
+                assert!(error.message().contains(r#"block the key "other""#), "{error}");
+            }
+            Err(JobError::permanent("declined"))
+        };
+        let folder = meshwork_test_support::folder_in_memory();
+        for store in [shared_store(), Store::sqlite(folder.path().join("db"))] {
+            let mesh =
+                root().job(descendant).store(store).bind("127.0.0.1:0").start().await.unwrap();
+            assert_eq!(mesh.call(Enqueue::new(&Flow).serial("s")).await.unwrap(), "done");
+            mesh.call(note("last").serial("s")).await.unwrap();
+            assert_eq!(log.take().contains(&"refund".into()), other == "nobody", "{other}");
+            mesh.shutdown(HOUR).await;
+        }
+    }
+}
+
+#[actix::test]
+async fn a_correct_signal_soon_follows_a_malformed_one_on_several_nodes() {
+    let (log, store) = (Log::default(), shared_store());
+    let start = |name| {
+        let node = node(name, &log, async |cx: JobContext| {
+            Ok(format!("{:?}", cx.receive::<Paid>("paid", HOUR).await?))
+        });
+        node.store(store.clone()).bind("127.0.0.1:0").start()
+    };
+    let (mesh, _other) = (start("a").await.unwrap(), start("b").await.unwrap());
+    let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
+    mesh.signal(SendSignal::new(&ticket, &PaidInWords("seven".into()))).await.unwrap();
+    eventually("it is left to other nodes", async || {
+        format!("{:?}", mesh.lookup(vec![ticket.id()]).await).contains("within 15 min")
+    })
+    .await;
+    mesh.signal(SendSignal::new(&ticket, &Paid(7))).await.unwrap();
+    assert!(mesh.outcome_within(&ticket, HOUR / 60).await.unwrap().is_some());
+    assert_eq!(mesh.retry(&ticket).await, Ok(true));
+    assert_eq!(mesh.outcome(&ticket).await.unwrap().into_result().unwrap(), "Some(Paid(7))");
+}
+
+#[actix::test]
+async fn a_signal_starts_no_job_of_an_unknown_handler() {
+    let mesh = Mesh::builder("a").job(month).bind("127.0.0.1:0").start().await.unwrap();
+    let signal = SendSignal::to_unique::<Flow>("k", &Paid(1));
+    let sent = mesh.signal_or_start(signal, Enqueue::new(&Flow).unique("k")).await;
+    assert!(
+        matches!(sent, Err(SignalError::Rejected(EnqueueError::UnknownHandler(_)))),
+        "{sent:?}"
+    );
+}
+
+#[actix::test]
+async fn a_rewind_to_an_interrupted_step_keeps_the_failure_that_led_to_it() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        let card = async { Err::<(), _>(JobError::permanent(log(&cx).add("card"))) };
+        cx.step("card", card).await.unwrap_err();
+        let wallet = async {
+            assert_eq!(step(&cx, "wallet").await?, 2);
+            Ok("paid".to_owned())
+        };
+        cx.step_with_undo("fallback", wallet, |_| note("refund")).await
+    })
+    .await;
+    assert_eq!(test.drain().await.halted.len(), 1);
+    test.mesh().rewind(&ticket, "fallback").await.unwrap();
+    assert_eq!(result(&test, &ticket).await, "paid");
+    assert_eq!(log.take(), ["card", "wallet", "wallet"]);
 }

@@ -155,6 +155,11 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     let gate = Arc::new(Semaphore::new(200));
     let mesh = mesh.data(gate.clone()).start().await.unwrap();
     let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
+    let signal = |key: &str| {
+        let signal = meshwork::SendSignal::to_unique::<Slow>(key, &crate::waits::Paid(1));
+        mesh.signal_or_start(signal, job("impatient").unique(key).run_after(crate::waits::HOUR))
+    };
+    let holder = signal("held").await.unwrap();
     let backlog = mesh.enqueue_all((0..300).map(|_| job("impatient"))).await.unwrap();
     let mut ends: FuturesUnordered<_> = backlog.iter().map(|ticket| mesh.outcome(ticket)).collect();
     for _ in 0..200 {
@@ -166,6 +171,10 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     assert_eq!(tenant.as_str(), "impatient");
     assert!(waited > Duration::from_millis(1));
     assert_eq!(mesh.metrics().jobs_shed, 1);
+    // A signal starts no job either, but still reaches one that exists.
+    let sent = signal("new").await;
+    assert!(matches!(sent, Err(meshwork::SignalError::Rejected(EnqueueError::Overloaded { .. }))));
+    assert_eq!(signal("held").await.unwrap().id(), holder.id());
     gate.add_permits(1_000_000);
     let other = mesh.enqueue(job("other")).await.unwrap();
     all_succeed(&mesh, &[other]).await;

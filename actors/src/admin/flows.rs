@@ -10,6 +10,7 @@ use meshwork_protocol::store::waits::{Wait, awaits_event};
 use meshwork_protocol::store::{NewJob, ReadWaits, StepRecord, StoreResult};
 
 use super::Admin;
+use crate::request::enqueue::EnqueueError;
 use crate::request::signal::{SendSignal, SignalError};
 use crate::store::census::count_halted;
 
@@ -27,6 +28,19 @@ impl Admin<'_> {
         job: NewJob,
     ) -> Result<JobId, SignalError> {
         self.post(signal.into_start(job)?).await
+    }
+
+    /// Like [`signal_or_start`](Self::signal_or_start), but returns `refusal` instead of inserting `job`.
+    pub async fn signal_or_refuse(
+        self,
+        signal: SendSignal,
+        job: NewJob,
+        refusal: EnqueueError,
+    ) -> Result<JobId, SignalError> {
+        match self.post(PostSignal { start: None, ..signal.into_start(job)? }).await {
+            Err(SignalError::NoSuchJob(_)) => Err(SignalError::Rejected(refusal)),
+            sent => sent,
+        }
     }
 
     async fn post(self, post: PostSignal) -> Result<JobId, SignalError> {

@@ -1,10 +1,12 @@
 //! Runs flows again from one of their steps.
 
+use std::collections::HashSet;
+
 use meshwork_protocol::flow::notes::rewind_point;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::mesh_limits::excerpt;
 use meshwork_protocol::store::runs::{Rewind, Rewound};
-use meshwork_protocol::store::{Describe, StoreError, StoreResult};
+use meshwork_protocol::store::{Describe, FoundJob, StoreError, StoreResult};
 
 use super::Admin;
 
@@ -49,9 +51,15 @@ pub enum RewindError {
 impl Admin<'_> {
     /// Discards `step` and all later steps of a flow, and makes the flow due.
     pub async fn rewind(self, job: JobId, step: &str) -> Result<(), RewindError> {
-        // The id of a duplicate from the inbox stands for the holder of its key.
-        let found = self.describe(Describe::Jobs(vec![job])).await?.pop();
-        let job = found.ok_or(RewindError::NoSuchJob(job))?.id;
+        self.rewind_found(self.find_flow(job).await?.id, step).await
+    }
+
+    /// The id of a duplicate from the inbox stands for the holder of its key.
+    async fn find_flow(self, job: JobId) -> Result<FoundJob, RewindError> {
+        self.describe(Describe::Jobs(vec![job])).await?.pop().ok_or(RewindError::NoSuchJob(job))
+    }
+
+    async fn rewind_found(self, job: JobId, step: &str) -> Result<(), RewindError> {
         let no_step = || RewindError::NoSuchStep { job, step: step.into() };
         let flow = self.flow(job).await?;
         let from = rewind_point(&flow.steps, step).ok_or_else(no_step)?;
@@ -70,16 +78,29 @@ impl Admin<'_> {
     }
 
     /// Rewinds each of `jobs` once, oldest first, and passes its result to `each`. Stops if the store fails.
+    ///
+    /// If the jobs `were_listed` as dead, cancelled or halted, those that have resumed since are refused.
     pub async fn rewind_all(
         self,
         mut jobs: Vec<JobId>,
         step: &str,
+        were_listed: bool,
         mut each: impl FnMut(Result<JobId, RewindError>),
     ) -> StoreResult<()> {
         jobs.sort_unstable();
         jobs.dedup();
+        let mut seen = HashSet::new();
         for job in jobs {
-            match self.rewind(job, step).await {
+            let result = match self.find_flow(job).await {
+                Ok(found) if !seen.insert(found.id) => continue,
+                Ok(found) if were_listed && !found.halted && !found.state.is_final() => {
+                    let reason = "it has been resumed meanwhile; rewind it by its id".into();
+                    Err(RewindError::Refused { job, reason })
+                }
+                Ok(found) => self.rewind_found(found.id, step).await,
+                Err(error) => Err(error),
+            };
+            match result {
                 Err(RewindError::Store(error)) => return Err(error),
                 result => each(result.map(|()| job)),
             }

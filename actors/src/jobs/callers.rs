@@ -7,6 +7,8 @@ use meshwork_protocol::store::StoreError;
 use crate::jobs::batch::{Batch, BatchOfHandler, Tickets};
 use crate::jobs::deque_owner::DequeOwner;
 use crate::jobs::enqueue::{Enqueue, EnqueueError, Job, OfHandler, Ticket};
+use crate::jobs::messages::CheckJob;
+use crate::runtime::driver::Carrier;
 use crate::runtime::fair::FairContext;
 
 type Answer<T> = LocalBoxFuture<'static, Result<T, EnqueueError>>;
@@ -71,5 +73,15 @@ impl Handler<BatchOfHandler> for DequeOwner {
 
     fn handle(&mut self, batch: BatchOfHandler, ctx: &mut Self::Context) -> Self::Result {
         self.enqueue_batch(batch.0, true, ctx)
+    }
+}
+
+impl Handler<CheckJob> for DequeOwner {
+    type Result = Result<(), EnqueueError>;
+
+    fn handle(&mut self, CheckJob(job): CheckJob, _: &mut Self::Context) -> Self::Result {
+        let (now, dispatcher) = (self.driver().now(), self.driver().machine_mut());
+        let checked = dispatcher.check_job(now, job);
+        checked.map_err(|refusal| EnqueueError::refused(refusal, dispatcher.insert_time(now)))
     }
 }

@@ -13,7 +13,7 @@ use actix::WeakRecipient;
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
 use meshwork_protocol::id::{Generation, HandlerName, JobId, NodeId, Owner, Tenant};
-use meshwork_protocol::job::{Claim, ClaimedJob, Recorded};
+use meshwork_protocol::job::{Claim, ClaimedJob, JobSpec, Recorded};
 use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Receipt, Report, Serial};
@@ -60,6 +60,11 @@ pub struct LowWater(pub usize);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reports(pub Vec<Report>);
+
+/// Asks `DequeOwner` whether it would accept a job, which a signal may start.
+#[derive(Message)]
+#[rtype(result = "Result<(), crate::request::enqueue::EnqueueError>")]
+pub struct CheckJob(pub JobSpec);
 
 /// Asks `DequeOwner` which jobs its claims skip, and why.
 #[derive(Message)]

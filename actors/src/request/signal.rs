@@ -55,6 +55,9 @@ pub enum SignalError {
     /// The store failed, and may have kept the signal. It is safe to send the same request again.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The node does not accept the job to start, for the reason that an enqueue would give.
+    #[error("the signal was not sent, because its job cannot be started: {0}")]
+    Rejected(EnqueueError),
 }
 
 impl SignalError {

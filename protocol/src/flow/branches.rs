@@ -234,14 +234,14 @@ impl Branches {
     }
 
     /// Returns `true` if a timeout should suspend the flow and not fail it: it sleeps, or only waits.
-    pub fn outlasts_timeout(&self) -> bool {
+    pub(super) fn outlasts_timeout(&self) -> bool {
         self.waiting().any(|(_, it)| it.sources.is_empty() && !it.is_racing)
             || (self.waiting().next().is_some() && self.is_idle())
     }
 
     /// Returns for how much longer an idle flow should stay in memory. `limit` is its timeout, of which
     /// waiting for the sake of speed may use only a small part, and a grace only the first half.
-    pub fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
+    pub(super) fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
         let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
         let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
         let has_time = now.saturating_since(Instant::ZERO) + RESIDENCY <= run_max;
@@ -258,7 +258,7 @@ impl Branches {
 
     /// Returns `true` if the timeout `limit` has cut the grace of a branch short, and the flow should
     /// resume at once to get a new one.
-    pub fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
+    pub(super) fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
         self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
 

@@ -21,10 +21,10 @@ pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Resu
 /// # Errors
 /// Returns an error if a `Some` has become `None`.
 pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Result<(), Error> {
-    let before = if json.contains("null") { somes(value)? } else { 0 };
-    if before > 0
+    let before = if json.contains("null") { count(value)? } else { Counter::default() };
+    if before.is_suspect
         && let Ok(decoded) = serde_json::from_str::<T>(json)
-        && somes(&decoded)? < before
+        && count(&decoded)?.somes < before.somes
     {
         let problem =
             "a `Some` whose content is written as null, such as `Some(())`, becomes `None`";
@@ -33,19 +33,37 @@ pub fn check_options<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> 
     Ok(())
 }
 
-fn somes(value: &impl Serialize) -> Result<usize, Error> {
-    let mut counter = Counter(0);
+fn count(value: &impl Serialize) -> Result<Counter, Error> {
+    let mut counter = Counter::default();
     value.serialize(&mut counter)?;
-    Ok(counter.0)
+    Ok(counter)
 }
 
-struct Counter(usize);
+#[derive(Default)]
+struct Counter {
+    somes: usize,
+    /// The number of `Some`s before the latest leaf.
+    settled: usize,
+    /// Whether the first leaf of any `Some` is null. Other values need not be decoded.
+    is_suspect: bool,
+}
 
 type Name = &'static str;
 
 macro_rules! leaves {
     ($($method:ident($($type:ty),*))*) => {
-        $(fn $method(self, $(_: $type),*) -> Result<(), Error> { Ok(()) })*
+        nullable_leaves! { $($method($(_: $type),*) => false;)* }
+    };
+}
+
+macro_rules! nullable_leaves {
+    ($($method:ident($($name:tt: $type:ty),*) => $is_null:expr;)*) => {
+        $(fn $method(self, $($name: $type),*) -> Result<(), Error> {
+            let is_null = $is_null;
+            self.is_suspect |= is_null && self.somes > self.settled;
+            self.settled = self.somes;
+            Ok(())
+        })*
     };
 }
 
@@ -59,7 +77,7 @@ macro_rules! containers {
 macro_rules! wrappers {
     ($($count:literal $method:ident($($type:ty),*))*) => {
         $(fn $method<T: Serialize + ?Sized>(self, $(_: $type,)* value: &T) -> Result<(), Error> {
-            self.0 += $count;
+            self.somes += $count;
             value.serialize(self)
         })*
     };
@@ -72,9 +90,18 @@ impl Serializer for &mut Counter {
     leaves! {
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
-        serialize_f32(f32) serialize_f64(f64) serialize_bool(bool) serialize_char(char)
-        serialize_str(&str) serialize_bytes(&[u8]) serialize_none() serialize_unit()
-        serialize_unit_struct(Name) serialize_unit_variant(Name, u32, Name)
+        serialize_bool(bool) serialize_char(char) serialize_bytes(&[u8])
+        serialize_unit_variant(Name, u32, Name)
+    }
+
+    nullable_leaves! {
+        serialize_f32(it: f32) => !it.is_finite();
+        serialize_f64(it: f64) => !it.is_finite();
+        // A `RawValue` passes its text as a string.
+        serialize_str(it: &str) => it == "null";
+        serialize_none() => true;
+        serialize_unit() => true;
+        serialize_unit_struct(_: Name) => true;
     }
 
     wrappers! {

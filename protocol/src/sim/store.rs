@@ -11,11 +11,11 @@ use crate::jobs::audit::Audit;
 use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, ToDeque, ToHandler, ToStealer};
+use crate::sim::jobs::{Call, Message, Reply, ToDeque, ToHandler, ToStealer};
 use crate::store::mailbox::Tie;
 use crate::store::{
-    Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, Release, Request,
-    Standing, StoreError, StoreResult, StoreTime,
+    Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, ReadSteps, Release,
+    Request, Standing, StepRecord, StoreError, StoreResult, StoreTime,
 };
 use crate::time::Instant;
 
@@ -136,6 +136,8 @@ pub(super) struct StoreParty {
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
     pub(super) tied: BTreeMap<JobId, (JobId, Tie)>,
+    /// The steps that each flow has discarded by continuing.
+    pub(super) past_steps: BTreeMap<JobId, Vec<StepRecord>>,
     /// Every job that was ever to be inserted, with its position among them and its row.
     rows: BTreeMap<JobId, (usize, Option<Standing>)>,
 }
@@ -175,6 +177,7 @@ impl StoreParty {
             rolled_back: BTreeSet::new(),
             limits_apply_at: Instant::ZERO,
             tied: BTreeMap::new(),
+            past_steps: BTreeMap::new(),
             rows: BTreeMap::new(),
         }
     }
@@ -232,8 +235,12 @@ impl StoreParty {
         doubt: Option<StoreError>,
     ) -> (Option<Message>, Applied) {
         if let Call::Step(_, _, step) = &call {
-            self.tied.extend(step.jobs.iter().map(|job| (job.spec.id, (step.claim.job, step.tie))));
+            for job in &step.jobs {
+                self.tied.entry(job.spec.id).or_insert((step.claim.job, step.tie));
+            }
         }
+        let flow = if let Call::Continue(.., it) = &call { Some(it.claim.job) } else { None };
+        let steps = flow.and_then(|flow| self.table.apply(now, &ReadSteps::all(flow)).ok());
         for new in call.new_jobs() {
             let position = self.rows.len();
             self.rows.entry(new.spec.id).or_insert((position, None));
@@ -255,7 +262,12 @@ impl StoreParty {
             None => answer(&mut visit, &call),
         };
         rules.iter_mut().for_each(|rules| self.table.swap_limit_rules(rules));
-        (answer, Applied { call, leases, changes: self.take_changes() })
+        let changes = self.take_changes();
+        if let Some((flow, steps)) = flow.zip(steps).filter(|_| !changes.is_empty()) {
+            self.past_steps.entry(flow).or_default().extend(steps);
+            self.tied.values_mut().filter(|it| it.0 == flow).for_each(|it| it.1 = Tie::Detached);
+        }
+        (answer, Applied { call, leases, changes })
     }
 
     /// Returns the rows that have changed since the last call.
@@ -360,8 +372,15 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             Message::Executor(executor::Input::of_unstart(*serial, &store.ask(request)))
         }
         Call::Step(serial, nth, request) => {
-            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request)))
+            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Saved)))
         }
+        Call::ReadFlow(serial, nth, request) => {
+            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Flow)))
+        }
+        Call::Continue(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(Reply::Continued)),
+        ),
         Call::ReadTurn(serial, request) => {
             Message::Handler(*serial, ToHandler::Read(store.ask(request)))
         }

@@ -38,8 +38,8 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             0 => error.to_string(),
             _ => format!("{error}; {count} jobs were requeued before this error"),
         };
-        result.map_err(failed)?;
         admin.mark(count > 0, BulkAction::Retry.mark(&queued)).await;
+        result.map_err(failed)?;
         let of = if args.dependants { &[] } else { &queued[..] };
         let offered = admin.cancelled_because_of(of, OFFERED_MAX).await.map_err(failed)?;
         if !args.ids.is_empty() {
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
 async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<ExitCode> {
     let jobs = admin.batches(selection(args)).await?.concat();
     let (mut queued, mut complaints) = (Vec::new(), Vec::new());
-    let result = admin.rewind_all(jobs, step, |result| match result {
+    let result = admin.rewind_all(jobs, step, args.ids.is_empty(), |result| match result {
         Ok(job) => queued.push(job),
         Err(refusal) => complaints.push(refusal.to_string()),
     });

@@ -6,6 +6,7 @@ pub(crate) mod attempt;
 mod bell;
 mod context;
 pub(crate) mod family;
+pub(crate) mod kin;
 pub(crate) mod running;
 mod runs;
 mod scope;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::flow::undecodable::{
-    undecodable_delay, undecodable_patience, undecodable_step,
+    Undecodable, undecodable_delay, undecodable_patience, undecodable_step,
 };
 use meshwork_protocol::job::{AttemptEnd, Claim};
+use meshwork_protocol::store::mailbox::{ReadMailbox, Source};
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
 
 use super::state::is_under_test;
@@ -17,22 +18,39 @@ use super::store::StepStore;
 use crate::handler::JobContext;
 
 /// Returns the end that moves the job to the next node, unless no other node can be expected to run it.
-pub(super) async fn pass_on(cx: &JobContext, error: &str) -> Option<AttemptEnd> {
+/// `malformed` has the sources of the signals that did not decode.
+pub(super) async fn pass_on(
+    cx: &JobContext,
+    malformed: &[Source],
+    error: &str,
+) -> Option<AttemptEnd> {
     let job = &cx.0.job;
     let may_move = !job.spec.terms.at_most_once && !is_under_test(cx);
     let store = cx.0.extensions.get::<StepStore>().filter(|_| may_move)?;
     let StepStore::Node(store) = &*store else { return None };
-    let patience = undecodable_patience(&job.spec);
+    let what = if malformed.is_empty() {
+        Undecodable::Job
+    } else {
+        let mail = store.call(ReadMailbox { job: cx.id() }).await.unwrap_or_default();
+        let is_followed = mail.iter().any(|it| it.pending && malformed.contains(&it.source));
+        if is_followed { Undecodable::FollowedSignal } else { Undecodable::Signal }
+    };
+    let patience = undecodable_patience(&job.spec, what);
     // If the store fails, the job gets the benefit of the doubt.
-    let left = time_left(store, job.claim(), patience).await.unwrap_or(patience);
-    let delay = undecodable_delay(patience, left)?;
+    let left = time_left(store, job.claim(), what, patience).await.unwrap_or(patience);
+    let delay = undecodable_delay(what, patience, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
     Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
 }
 
-async fn time_left(store: &StoreHandle, claim: Claim, patience: Duration) -> StoreResult<Duration> {
+async fn time_left(
+    store: &StoreHandle,
+    claim: Claim,
+    what: Undecodable,
+    patience: Duration,
+) -> StoreResult<Duration> {
     let steps = store.call(ReadSteps::all(claim.job)).await?;
-    let name = undecodable_step(&steps);
+    let name = undecodable_step(&steps, what);
     if let Some(deadline) = steps.iter().find(|step| *step.name == name) {
         return Ok(deadline.wakes_in.unwrap_or_default());
     }

@@ -2,8 +2,8 @@
 
 use futures_util::stream::BoxStream;
 use meshwork_actors::admin::RewindError;
-use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_actors::request::enqueue::{Enqueue, Job, Ticket};
+use meshwork_actors::jobs::messages::{CheckJob, OutcomeError};
+use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
@@ -30,13 +30,14 @@ impl Mesh {
     /// the flow that has the signal, and [is a duplicate](Ticket::is_duplicate) unless that is `job`.
     ///
     /// `signal` must be [addressed](SendSignal::to_unique) to the job's type and unique key. Its tenant
-    /// defaults to the job's. A job whose handler no node has waits in the store.
+    /// defaults to the job's.
     ///
     /// # Errors
     ///
     /// Returns [`SignalError::Invalid`] if the job is invalid, does not match the signal's address, has
-    /// prerequisites, or is debounced or at-most-once. The other errors are those of
-    /// [`signal`](Self::signal).
+    /// prerequisites, or is debounced or at-most-once. If there is no flow, returns
+    /// [`SignalError::Rejected`] for a job that [`enqueue`](Self::enqueue) would refuse, as for an unknown
+    /// handler or an overloaded tenant. The other errors are those of [`signal`](Self::signal).
     ///
     /// # Examples
     ///
@@ -55,7 +56,18 @@ impl Mesh {
     ) -> Result<Ticket<J>, SignalError> {
         let (affinity, spec) = self.enqueuer().place(job.into_untyped()?);
         let job = NewJob { spec: spec.into(), affinity, claim: false, start: false };
-        Ok(Ticket::of_request(job.spec.id, self.admin().signal_or_start(signal, job).await?))
+        let id = job.spec.id;
+        let holder = match self.check_start(&job).await {
+            Ok(()) => self.admin().signal_or_start(signal, job).await?,
+            Err(refusal) => self.admin().signal_or_refuse(signal, job, refusal).await?,
+        };
+        Ok(Ticket::of_request(id, holder))
+    }
+
+    /// Returns why an enqueue would refuse a job that a signal may start.
+    pub(crate) async fn check_start(&self, job: &NewJob) -> Result<(), EnqueueError> {
+        let checked = self.enqueuer().deque.send(CheckJob((*job.spec).clone())).await;
+        checked.unwrap_or(Err(EnqueueError::Stopping))
     }
 
     /// Runs a flow again from `step`, by discarding that step and all that were stored after it.

@@ -44,15 +44,16 @@ async fn apply(
     page: &Shared,
     action: BulkAction,
     from: Option<&str>,
+    is_by_filter: bool,
     jobs: Vec<JobId>,
 ) -> StoreResult<Vec<JobId>> {
     let Some(step) = from else { return page.apply(action, jobs).await };
     let mut rewound = Vec::new();
-    page.admin().rewind_all(jobs, step, |result| rewound.extend(result)).await?;
+    let done = page.admin().rewind_all(jobs, step, is_by_filter, |it| rewound.extend(it)).await;
     if !rewound.is_empty() {
         page.mark(action.mark(&rewound));
     }
-    Ok(rewound)
+    done.map(|()| rewound)
 }
 
 pub(super) async fn cancel(call: Call) -> Reply {
@@ -93,7 +94,8 @@ pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
     }
     let _admitted = page.admit_searcher()?;
     let _turn = page.bulk.lock().await;
-    let change = |jobs| apply(&page, action, from.as_deref(), jobs);
+    let is_by_filter = ids.is_none();
+    let change = |jobs| apply(&page, action, from.as_deref(), is_by_filter, jobs);
     let mut progress = BulkProgress::default();
     if let Some(ids) = ids {
         progress.add(ids.len(), Admin::in_steps(action, ids, change).await?.len());

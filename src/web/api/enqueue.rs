@@ -98,7 +98,7 @@ async fn store(node: &Mesh, job: UntypedEnqueue) -> Result<Accepted, EnqueueErro
     Ok(tickets.accepted()[0])
 }
 
-fn refusal(error: EnqueueError) -> Refusal {
+pub(super) fn refusal(error: EnqueueError) -> Refusal {
     let status = match error {
         EnqueueError::TenantBusy { .. } | EnqueueError::Overloaded { .. } => {
             StatusCode::TOO_MANY_REQUESTS

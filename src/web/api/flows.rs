@@ -10,6 +10,7 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::Bytes;
 use futures_util::stream::{self, StreamExt};
 use meshwork_actors::jobs::detached::Placer;
+use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::request::signal::{SignalError, SignalJson};
 use meshwork_protocol::durable::address;
 use meshwork_protocol::id::Tenant;
@@ -20,8 +21,8 @@ use serde_json::value::RawValue;
 
 use super::call::{Call, Reply, ok};
 use super::fields::Fields;
-use super::new_job;
 use super::outcome::Outcome;
+use super::{enqueue, new_job};
 use crate::web::audit;
 use crate::web::redaction::JobPart;
 use crate::web::refusal::Refusal;
@@ -46,10 +47,18 @@ pub(super) async fn signal(call: Call) -> Reply {
         .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let sent = match start {
         Some(job) => {
-            let admin = call.page.node("enqueue jobs over HTTP")?.admin();
+            let node = call.page.node("enqueue jobs over HTTP")?;
+            let admin = node.admin();
             let job = new_job::read(job.get().as_bytes()).map_err(|it| it.of_field("start"))?;
             let job = Placer::new(admin.store().call(Leases).await?).place(job);
-            admin.signal_or_start(signal.into(), job.map_err(|e| Refusal::bad("start", e))?).await
+            let job = job.map_err(|e| Refusal::bad("start", e))?;
+            match node.check_start(&job).await {
+                // As with an enqueue, a client cannot choose a node that knows the handler.
+                Ok(()) | Err(EnqueueError::UnknownHandler(_)) => {
+                    admin.signal_or_start(signal.into(), job).await
+                }
+                Err(refusal) => admin.signal_or_refuse(signal.into(), job, refusal).await,
+            }
         }
         None => call.page.admin().signal(signal.into()).await,
     };
@@ -59,6 +68,7 @@ pub(super) async fn signal(call: Call) -> Reply {
             SignalError::Finished(_) => StatusCode::CONFLICT,
             SignalError::Full(_) => StatusCode::TOO_MANY_REQUESTS,
             SignalError::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
+            SignalError::Rejected(error) => return enqueue::refusal(error),
             _ => StatusCode::BAD_REQUEST,
         };
         Refusal::new(status, error.to_string())

@@ -28,6 +28,8 @@ pub(super) struct Outcome {
     pub(super) id: JobId,
     status: JobStatus,
     finished: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    halted: bool,
     #[serde(serialize_with = "embedded")]
     result: Option<Arc<str>>,
     error: Option<String>,
@@ -41,7 +43,7 @@ fn embedded<S: Serializer>(json: &Option<Arc<str>>, to: S) -> Result<S::Ok, S::E
 
 impl Outcome {
     pub(super) fn unfinished(id: JobId, handler: HandlerName, status: JobStatus) -> Self {
-        Self { id, status, finished: false, result: None, error: None, handler }
+        Self { id, status, finished: false, halted: false, result: None, error: None, handler }
     }
 
     pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, Refusal> {
@@ -56,6 +58,7 @@ impl Outcome {
         if !job.status.is_final() {
             return Ok(Self {
                 error: job.error,
+                halted: job.halted,
                 ..Self::unfinished(job.id, job.handler, job.status)
             });
         }
@@ -77,7 +80,7 @@ impl Outcome {
             Some(Recorded::DependencyFailed) => cancelled("a prerequisite did not succeed"),
             Some(_) => cancelled("the job was cancelled"),
         };
-        Self { status, finished: true, result, error, ..self }
+        Self { status, finished: true, halted: false, result, error, ..self }
     }
 
     pub(super) fn redacted(mut self, redaction: &Redaction) -> Self {

@@ -1,5 +1,5 @@
 //! A flow that continues, handles a failure, awaits signals and children, and is undone if it fails or
-//! is cancelled.
+//! is cancelled. Some are started by a signal, and rewound.
 //!
 //! Its children are jobs of a batch handler and a message to a durable actor, and its compensation is
 //! another message. The actor's state therefore shows each effect as often as it happened.
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{
-    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder, SendSignal,
-    Signal, SignalError, Tenant,
+    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder,
+    RewindError, SendSignal, Signal, SignalError, Tenant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 struct Flow {
     fails: bool,
     run: u32,
+    is_rewound: bool,
 }
 
 impl Job for Flow {
@@ -72,16 +73,19 @@ pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
         .actor_with::<Book, Entry>(options)
 }
 
-async fn flow(Flow { fails, run }: Flow, cx: JobContext) -> Result<(), JobError> {
+async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(), JobError> {
     let entry = |text: &str| Book::message("all", &Entry(cx.id(), text.into()));
     if run == 1 {
-        return cx.continue_with(&Flow { fails, run: 2 }).await;
+        return cx.continue_with(&Flow { fails, run: 2, is_rewound }).await;
     }
     cx.compensate("undo", entry("undone")).await?;
     // Each attempt would fail with another text.
     let declined = cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token())) });
     let declined = declined.await.unwrap_err().to_string();
-    if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined || cx.run() != run {
+    let runs = run..=run + u32::from(is_rewound);
+    if cx.step("wallet", async { Ok(declined.clone()) }).await? != declined
+        || !runs.contains(&cx.run())
+    {
         cx.start_detached("wrong", entry("diverged")).await?;
     }
     // The first signal races with this timeout. A lost one makes the job sleep beyond the test.
@@ -102,8 +106,20 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
     let mut accepted = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         let (id, nth) = (JobId::new(), caller + accepted.len());
+        let is_rewound = nth % 3 == 0;
+        let job = Enqueue::new(&Flow { fails: nth % 4 == 2, run: 1, is_rewound })
+            .id(id)
+            .unique(id.to_string());
+        if nth % 5 < 2 {
+            // The enqueue and the first signal below repeat this request, whether or not it fails.
+            let signal = SendSignal::to_unique::<Flow>(id.to_string(), &Number(1)).id("1");
+            let _ = front.signal_or_start(signal, job.clone()).await;
+        }
         let signals = async {
             for n in [1, 1, 2] {
+                if is_rewound && n == 2 {
+                    rewind(front, id).await;
+                }
                 for _ in 0..6_000 {
                     actix_rt::time::sleep(PAUSE).await;
                     let sent =
@@ -118,10 +134,21 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
                 let _ = front.cancel_all(vec![id]).await;
             }
         };
-        let job = Enqueue::new(&Flow { fails: nth % 4 == 2, run: 1 }).id(id);
         accepted.push(tokio::join!(enqueue_one(front, job, is_over), signals).0);
     }
     accepted
+}
+
+/// Rewinds a flow at most once, before it has its second signal. It has to receive the first one again.
+async fn rewind(front: &Mesh, flow: JobId) {
+    for _ in 0..25 {
+        let Err(RewindError::Running(_) | RewindError::NoSuchStep { .. }) =
+            front.rewind(flow, "card").await
+        else {
+            return;
+        };
+        actix_rt::time::sleep(PAUSE).await;
+    }
 }
 
 /// Returns the first finished flow whose entries are not those of its outcome.

@@ -10,14 +10,16 @@ use meshwork::{MeshBuilder, SendSignal, Signal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::program::{Join, Label, Op, Program, SIGNALS};
-use super::world::{BUSINESS_FAILURE, World};
+use super::program::{Join, Label, Op, Program, REWOUND, SIGNALS};
+use super::world::{BUSINESS_FAILURE, QUOTE, World};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Flow {
     pub(super) seed: u64,
     pub(super) path: Vec<Label>,
     pub(super) program: Program,
+    /// [`REWOUND`] for a child that replaces one which a rewind has discarded, and otherwise 0.
+    pub(super) offset: Label,
 }
 
 impl Job for Flow {
@@ -47,7 +49,7 @@ impl<T: Serialize + DeserializeOwned + 'static, const N: usize> Signal for Go<T,
 pub(super) fn node(world: &World) -> MeshBuilder {
     let flow = async |flow: Flow, cx: JobContext, world: Data<World>| {
         world.family(flow.seed, |it| it.jobs.insert(flow.path.clone(), cx.id()));
-        Run { flow: &flow, cx, world: &world }.ops(&flow.program.ops).await?;
+        Run { flow: &flow, cx, world: &world, offset: flow.offset }.ops(&flow.program.ops).await?;
         if flow.program.fails { Err(JobError::permanent(BUSINESS_FAILURE)) } else { Ok(()) }
     };
     let record = async |Record(seed, path, name), world: Data<World>| {
@@ -66,6 +68,8 @@ struct Run<'a> {
     flow: &'a Flow,
     cx: JobContext,
     world: &'a World,
+    /// What is added to the labels of effects. The names of steps do not change.
+    offset: Label,
 }
 
 impl Run<'_> {
@@ -77,6 +81,7 @@ impl Run<'_> {
     }
 
     async fn effect(&self, what: &str, label: Label) -> Result<(), JobError> {
+        let label = label + self.offset;
         self.world.record(self.flow.seed, &self.flow.path, format!("{what} {label}"));
         Ok(())
     }
@@ -89,7 +94,7 @@ impl Run<'_> {
     fn trips(&self, label: Label, needs_retry: bool) -> bool {
         self.world.family(self.flow.seed, |family| {
             family.needs_retry |= needs_retry;
-            family.tripped.insert(label)
+            family.tripped.insert(label + self.offset)
         })
     }
 
@@ -99,7 +104,8 @@ impl Run<'_> {
 
     async fn op(&self, label: Label, op: &Op) -> Result<(), JobError> {
         let (cx, name, tick) = (&self.cx, &label.to_string(), self.world.tick);
-        let undo = Record(self.flow.seed, self.flow.path.clone(), format!("undo {label}"));
+        let own = label + self.offset;
+        let undo = Record(self.flow.seed, self.flow.path.clone(), format!("undo {own}"));
         let (done, undo) = (self.effect("done", label), Enqueue::new(&undo));
         match op {
             Op::Step(yields) => {
@@ -123,7 +129,7 @@ impl Run<'_> {
             }
             Op::Declined => {
                 let card = async {
-                    if !self.has_happened(&format!("wallet {label}")) {
+                    if !self.has_happened(&format!("wallet {own}")) {
                         return Err(at_once("unavailable"));
                     }
                     self.effect("card", label).await
@@ -181,6 +187,14 @@ impl Run<'_> {
                     self.step("although cancelled", label).await?;
                 }
             }
+            Op::Continue => {
+                let mut program = self.flow.program.clone();
+                let done = program.ops.iter().position(|(_, op)| matches!(op, Op::Continue));
+                program.ops.drain(..=done.unwrap());
+                cx.continue_with(&Flow { program, path: self.flow.path.clone(), ..*self.flow })
+                    .await?;
+            }
+            Op::Rewound { ops, panics } => self.rewound(label, ops, *panics).await?,
             Op::Nested(ops) => cx.step(name, self.ops(ops)).await?,
             Op::Join(join, branches) => {
                 // A replay that finished the branches in another order would run this step again.
@@ -188,8 +202,13 @@ impl Run<'_> {
                 return cx.step(&format!("{label} after {order:?}"), done).await;
             }
             Op::Child { program, is_awaited } => {
-                let path = [&self.flow.path[..], &[label]].concat();
-                let child = Flow { seed: self.flow.seed, path, program: program.clone() };
+                let path = [&self.flow.path[..], &[own]].concat();
+                let child = Flow {
+                    seed: self.flow.seed,
+                    path,
+                    program: program.clone(),
+                    offset: self.offset,
+                };
                 let child = cx.start_child(name, Enqueue::new(&child)).await?;
                 if *is_awaited {
                     let outcome =
@@ -204,6 +223,28 @@ impl Run<'_> {
         self.step("done", label).await
     }
 
+    async fn rewound(
+        &self,
+        label: Label,
+        ops: &[(Label, Op)],
+        panics: bool,
+    ) -> Result<(), JobError> {
+        let (cx, world) = (&self.cx, self.world);
+        let is_fixed = world.family(self.flow.seed, |it| it.tripped.contains(&label));
+        let offset = cx.step(QUOTE, async { Ok(if is_fixed { REWOUND } else { 0 }) }).await?;
+        Run { cx: cx.clone(), offset, ..*self }.ops(ops).await?;
+        if offset == REWOUND {
+            return Ok(());
+        }
+        if self.trips(label, false) {
+            world.lock().rewinds.insert(cx.id());
+        }
+        if panics {
+            std::panic::resume_unwind(Box::new("a wrong quote"));
+        }
+        cx.sleep("until rewound", world.tick * 1_000_000).await
+    }
+
     async fn receive<const N: usize>(
         &self,
         label: Label,
@@ -215,7 +256,11 @@ impl Run<'_> {
             let mut signals = Vec::from_iter(is_malformed_first.then_some(malformed));
             signals.push(SendSignal::new(self.cx.id(), &Go::<_, N>(label)));
             self.trips(label, is_malformed_first);
-            self.world.lock().signals.entry((self.flow.seed, label)).or_insert((at, signals));
+            self.world
+                .lock()
+                .signals
+                .entry((self.flow.seed, label + self.flow.offset))
+                .or_insert((at, signals));
         }
         let limit = self.world.tick * if at.is_some() { 1_000_000 } else { 2 };
         match self.cx.receive::<Go<Label, N>>(&label.to_string(), limit).await? {

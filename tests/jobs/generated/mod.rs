@@ -4,48 +4,23 @@
 //! `MESHWORK_FLOWS=FIRST..END` chooses the seeds.
 
 mod handler;
+mod harness;
 mod program;
 mod world;
 
 use std::ops::Range;
-use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobState, Limit, LimitTarget, MeshBuilder};
-use meshwork_test_support::{folder_in_memory, sized};
+use meshwork::{Limit, LimitTarget, MeshBuilder};
+use meshwork_test_support::folder_in_memory;
 
-use self::handler::{Flow, Record, node};
-use self::program::{Generator, Mix, Op, Program, Reference};
+use self::handler::node;
+use self::harness::{
+    HOUR, assert_all, check_with_restarts, difference, enqueue, is_over, same_effects, seeds,
+};
+use self::program::{Mix, Op, Program, Reference};
 use self::world::{Effect, World};
-
-const HOUR: Duration = Duration::from_secs(3_600);
-
-fn seeds(count: u64) -> Range<u64> {
-    let Ok(seeds) = std::env::var("MESHWORK_FLOWS") else { return 0..sized(count, 5 * count) };
-    let (first, end) = seeds.split_once("..").expect("MESHWORK_FLOWS is FIRST..END");
-    first.parse().unwrap()..end.parse().unwrap()
-}
-
-/// Enqueues each family's root, and a job that follows it under a serial key.
-async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
-    for seed in seeds {
-        let root = Flow { seed, path: Vec::new(), program: Generator::program(seed, mix) };
-        mesh.enqueue(Enqueue::new(&root).serial(seed.to_string())).await.unwrap();
-        if mix == Mix::Unruly {
-            let next = Record(seed, Vec::new(), "next".into());
-            mesh.enqueue(Enqueue::new(&next).serial(seed.to_string())).await.unwrap();
-        }
-    }
-}
-
-/// Retries what is broken, and returns `true` if no job was left to run or to retry.
-async fn is_over(world: &World, mesh: &Mesh) -> bool {
-    let before = mesh.counts().await.unwrap();
-    world.repair(mesh).await;
-    JobState::ALL.into_iter().all(|state| state.is_final() || before.of(state) == 0)
-        && mesh.counts().await.unwrap() == before
-}
 
 /// Runs families on a simulated clock. The `operator` acts after each hour.
 async fn simulate(
@@ -60,7 +35,7 @@ async fn simulate(
     for hour in 0..100 {
         world.lock().now = hour;
         test.drain().await;
-        while world.send_signals(test.mesh()).await {
+        while world.send_signals(test.mesh()).await | world.rewind(test.mesh()).await {
             test.drain().await;
         }
         operator(&world, test.mesh()).await;
@@ -71,41 +46,6 @@ async fn simulate(
     }
     world.lock().mesh = None;
     world
-}
-
-/// Asserts that `check` finds no fault in any family.
-fn assert_all(
-    world: &World,
-    seeds: Range<u64>,
-    mix: Mix,
-    check: impl Fn(&Program, &[Effect]) -> Option<String>,
-) {
-    let fault = |seed| {
-        let program = Generator::program(seed, mix);
-        let fault = world.family(seed, |family| check(&program, &family.effects))?;
-        Some((format!("seed {seed}: {fault}"), format!("{program:?}")))
-    };
-    let mut faults: Vec<_> = seeds.filter_map(fault).collect();
-    faults.sort_by_key(|(_, program)| program.len());
-    let (faults, programs): (Vec<_>, Vec<_>) = faults.into_iter().unzip();
-    assert!(faults.is_empty(), "{}\n{} faults:\n{}", programs[0], faults.len(), faults.join("\n"));
-}
-
-fn difference(mut missing: Vec<String>, actual: impl Iterator<Item = String>) -> Option<String> {
-    let is_extra = |it: &String| {
-        missing.iter().position(|other| other == it).map(|at| missing.remove(at)).is_none()
-    };
-    let extra: Vec<_> = actual.filter(is_extra).collect();
-    (missing.len() + extra.len() > 0).then(|| format!("extra {extra:?}, missing {missing:?}"))
-}
-
-/// Compares effects apart from their times. Only a crash may repeat one.
-fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
-    let mut effects = effects.to_vec();
-    effects.sort_by(|a, b| a.name.cmp(&b.name));
-    effects.dedup_by(|later, first| later.name == first.name && later.crashes > first.crashes);
-    let expected = Reference::effects(program).into_iter().map(|(name, _)| name);
-    difference(expected.collect(), effects.into_iter().map(|it| it.name))
 }
 
 #[actix::test]
@@ -161,7 +101,8 @@ fn undone_as_a_whole(program: &Program, effects: &[Effect]) -> Option<String> {
     let has = |name: String| effects.iter().any(|it| it.name == name);
     let is_left =
         |it: &u32| program.fails && has(format!("done {it}")) && !has(format!("undo {it}"));
-    let left = undoable(&program.ops).into_iter().find(is_left);
+    let last_run = program.ops.rsplit(|(_, op)| matches!(op, Op::Continue)).next()?;
+    let left = undoable(last_run).into_iter().find(is_left);
     left.map(|it| format!("{it} was not undone")).or((!has("next".into())).then(|| "stuck".into()))
 }
 
@@ -188,29 +129,10 @@ async fn a_family_is_undone_as_a_whole_whatever_an_operator_does() {
     assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
 }
 
-/// Runs families on a node that is restarted again and again. It is aborted unless it `drains`.
 async fn run_with_restarts(drains: bool, configure: fn(MeshBuilder) -> MeshBuilder) {
-    let (world, folder) = (World::new(Duration::from_millis(20)), folder_in_memory());
-    let start = async || {
-        let node = node(&world).bind("127.0.0.1:0").store(Store::sqlite(folder.path().join("db")));
-        configure(node).start().await.unwrap()
-    };
-    let mut mesh = start().await;
-    enqueue(&mesh, seeds(30), Mix::Faulty).await;
-    for tick in 1..10_000 {
-        tokio::time::sleep(world.tick).await;
-        world.lock().now = tick;
-        world.send_signals(&mesh).await;
-        if tick % 4 == 0 && tick < 40 {
-            mesh.shutdown(if drains { HOUR } else { Duration::ZERO }).await;
-            world.lock().crashes += usize::from(!drains);
-            mesh = start().await;
-        } else if tick % 4 == 0 && is_over(&world, &mesh).await {
-            break;
-        }
-    }
-    mesh.shutdown(HOUR).await;
-    assert_all(&world, seeds(30), Mix::Faulty, same_effects);
+    let folder = folder_in_memory();
+    let configure = |node| configure(node).store(Store::sqlite(folder.path().join("db")));
+    check_with_restarts(seeds(30), drains, configure).await;
 }
 
 #[actix::test]

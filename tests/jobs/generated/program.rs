@@ -9,6 +9,9 @@ pub(super) type Label = u32;
 /// The number of signal names. A job waits for each at most once, so that every signal has one reader.
 pub(super) const SIGNALS: usize = 3;
 
+/// What a rewind adds to the labels of the effects that it repeats.
+pub(super) const REWOUND: Label = 10_000;
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Program {
     pub(super) ops: Vec<(Label, Op)>,
@@ -44,6 +47,13 @@ pub(super) enum Op {
     },
     /// A step during which the job is cancelled.
     Cancel,
+    /// Leaves the job's remaining operations to its next run.
+    Continue,
+    /// Operations after a step with a wrong result. The job then panics or sleeps until it is rewound.
+    Rewound {
+        ops: Vec<(Label, Op)>,
+        panics: bool,
+    },
     Nested(Vec<(Label, Op)>),
     Join(Join, Vec<Vec<(Label, Op)>>),
     Child {
@@ -92,7 +102,33 @@ impl Generator {
         let mut it = Self { rng: Rng::with_seed(seed), mix, labels: 0 };
         let fails = it.rng.u8(..4) < if mix == Mix::Unruly { 3 } else { 1 };
         let may_break = matches!(mix, Mix::Faulty | Mix::Outages);
-        Program { ops: it.ops(Place { depth: 0, may_break, is_joined: false }, &mut 0), fails }
+        let mut ops = it.ops(Place { depth: 0, may_break, is_joined: false }, &mut 0);
+        if mix != Mix::Unruly && it.rng.u8(..4) == 0 {
+            let first = it.rng.usize(..ops.len());
+            let repeated = ops.drain(first..=it.rng.usize(first..ops.len())).collect();
+            ops.insert(
+                first,
+                (0, Op::Rewound { ops: repeated, panics: may_break && it.rng.bool() }),
+            );
+        }
+        it.add_runs(&mut ops);
+        Program { ops, fails }
+    }
+
+    /// Divides some of a family's jobs into runs.
+    fn add_runs(&mut self, ops: &mut Vec<(Label, Op)>) {
+        for (_, op) in ops.iter_mut() {
+            if let Op::Child { program, .. } = op {
+                self.add_runs(&mut program.ops);
+            }
+        }
+        // The children of an earlier run are not undone with the family.
+        let has_child =
+            |(_, op): &(_, Op)| matches!(op, Op::Child { .. } | Op::Nested(_) | Op::Join(..));
+        let last = ops.iter().position(has_child).filter(|_| self.mix == Mix::Unruly);
+        while self.rng.u8(..3) == 0 {
+            ops.insert(self.rng.usize(..=last.unwrap_or(ops.len())), (0, Op::Continue));
+        }
     }
 
     fn ops(&mut self, place: Place, signals: &mut usize) -> Vec<(Label, Op)> {
@@ -147,27 +183,44 @@ impl Generator {
 
 /// The effects of a family, each with its time.
 #[derive(Default)]
-pub(super) struct Reference(Vec<(String, u64)>);
+pub(super) struct Reference {
+    effects: Vec<(String, u64)>,
+    /// What is added to each label.
+    offset: Label,
+}
 
 impl Reference {
     pub(super) fn effects(program: &Program) -> Vec<(String, u64)> {
         let mut reference = Self::default();
         reference.job(program, 0);
-        reference.0.sort();
-        reference.0
+        reference.effects.sort();
+        reference.effects
     }
 
     fn job(&mut self, program: &Program, now: u64) -> u64 {
         let mut undos = Vec::new();
         let now = self.ops(&program.ops, now, &mut undos);
-        self.0.extend(undos.iter().filter(|_| program.fails).map(|it| (format!("undo {it}"), now)));
+        self.effects
+            .extend(undos.iter().filter(|_| program.fails).map(|it| (format!("undo {it}"), now)));
         now
     }
 
     /// Returns the time at which `ops` are done.
     fn ops(&mut self, ops: &[(Label, Op)], mut now: u64, undos: &mut Vec<Label>) -> u64 {
         for (label, op) in ops {
+            let label = label + self.offset;
             let (effect, at) = match op {
+                Op::Continue => {
+                    undos.clear();
+                    continue;
+                }
+                Op::Rewound { ops, .. } => {
+                    now = self.ops(ops, now, undos);
+                    self.offset = REWOUND;
+                    now = self.ops(ops, now, undos);
+                    self.offset = 0;
+                    ("done", now)
+                }
                 Op::Declined => ("wallet", now),
                 Op::Loop => ("done", now + 2),
                 Op::Sleep(ticks) => ("done", now + ticks),
@@ -183,7 +236,7 @@ impl Reference {
                 _ => ("done", now),
             };
             undos.extend(matches!(op, Op::Compensate | Op::WithUndo).then_some(label));
-            self.0.push((format!("{effect} {label}"), at));
+            self.effects.push((format!("{effect} {label}"), at));
             now = at + u64::from(matches!(op, Op::Fetch));
         }
         now

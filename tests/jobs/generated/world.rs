@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use meshwork::{JobId, Mesh, SendSignal};
+use meshwork::{JobId, Mesh, RewindError, SendSignal};
 
 use super::program::Label;
 
@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) families: BTreeMap<u64, Family>,
     /// The signals of each wait with their time. They are removed once they are sent.
     pub(super) signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
+    /// The flows to rewind to the step [`QUOTE`].
+    pub(super) rewinds: BTreeSet<JobId>,
     pub(super) mesh: Option<Mesh>,
 }
 
@@ -80,6 +82,19 @@ impl World {
         has_sent
     }
 
+    /// Rewinds the flows that need it, and returns `true` if any was not refused.
+    pub(super) async fn rewind(&self, mesh: &Mesh) -> bool {
+        let (jobs, mut has_rewound) = (self.lock().rewinds.clone(), false);
+        for job in jobs {
+            match mesh.rewind(job, QUOTE).await {
+                Ok(()) => has_rewound |= self.lock().rewinds.remove(&job),
+                Err(RewindError::Running(_) | RewindError::Refused { .. }) => {}
+                Err(error) => panic!("{error}"),
+            }
+        }
+        has_rewound
+    }
+
     /// Retries the jobs of every family that has met a mistake or an outage, children first.
     pub(super) async fn repair(&self, mesh: &Mesh) {
         let jobs: Vec<JobId> = {
@@ -95,3 +110,6 @@ impl World {
 
 /// The error of a program that is meant to fail.
 pub(super) const BUSINESS_FAILURE: &str = "the customer has withdrawn";
+
+/// The step whose result is wrong until its flow is rewound.
+pub(super) const QUOTE: &str = "quote";

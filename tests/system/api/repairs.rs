@@ -57,6 +57,10 @@ async fn check(place: &Place, db: &str) {
 
     api.until("GET /overview", "/totals/halted", 12).await;
     assert!(api.ok("GET /overview").await["attention"].to_string().contains("halted_flow"));
+    assert!(
+        api.released("GET /metrics").await.body.to_string().contains("meshwork_halted_flows 12")
+    );
+    assert_eq!(api.ok(&format!("GET /jobs/{}/outcome", id(1))).await["halted"], true);
     assert_eq!(api.find("halted=true").await.len(), 12);
     api.expect(400, "GET /jobs?halted=false", "").await;
     let job = api.ok(&format!("GET /jobs/{}", id(1))).await;
@@ -106,6 +110,9 @@ async fn check(place: &Place, db: &str) {
         .await;
     cli(1, "retry --dead --from qoute", "has no step \"qoute\"");
     cli(0, "retry --dead --from quote", "queued: 1");
+    // A flow that was resumed after a bulk rewind had listed it is left alone.
+    let admin = meshwork_actors::admin::Admin::new(client.store(), None);
+    admin.rewind_all(vec![id(1)], "quote", true, |it| assert!(it.is_err())).await.unwrap();
     for n in (1..=11).chain([13]) {
         let job = api.ok(&format!("GET /jobs/{}", id(n))).await;
         let (run, steps) =
@@ -157,7 +164,7 @@ async fn every_action_on_a_duplicate_from_the_inbox_reaches_the_holder() {
     let said = place.run(1, &format!("meshwork cancel {} {}", id(2), id(3)));
     assert_eq!(said, format!("cancelled: 1\n{} was not found\n", id(3)));
     place.run(0, &format!("meshwork retry {}", id(2)));
-    place.run(0, &format!("meshwork retry {} --from 'get 0'", id(2)));
+    place.run(0, &format!("meshwork retry {} {} --from 'get 0'", id(1), id(2)));
     assert_eq!(api.ok(&detail).await["run"], 2);
 }
 

@@ -11,6 +11,7 @@ mod doctor;
 mod failover;
 mod fixtures;
 mod flows;
+mod generated;
 mod guest;
 mod json;
 mod limits;

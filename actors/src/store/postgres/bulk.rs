@@ -1,7 +1,7 @@
 //! Runs jobs early and deletes them.
 //!
 //! These statements skip locked rows. Waiting for one could deadlock with a node's exchange, which
-//! would hold up that node's jobs.
+//! would hold up that node's jobs. A request for a single job does wait, because it holds no lock yet.
 
 use std::collections::HashSet;
 
@@ -21,6 +21,13 @@ use super::step::step;
 use super::task::Task;
 use super::upkeep::{catch_up, settle_rest};
 
+/// Locks the job `$1` if it is the only one.
+const AWAIT_SINGLE: &str = "
+    SELECT 1 FROM meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
+/// The same, with the stronger lock of a deletion.
+const AWAIT_SINGLE_FINISHED: &str = "
+    SELECT 1 FROM meshwork.job_states
+    WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
 /// Unless `$2` is zero, it changes only the failed jobs that are due in more than that time.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
@@ -64,8 +71,10 @@ impl Task for RunNow {
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
         let run_now = async |link: &Link| {
-            let rows = link.commit(&[step!(NUDGE), step!(RUN_NOW, &*ids, horizon_ms)]).await?;
-            changed(&self.jobs, &rows[1..])
+            let steps =
+                [step!(AWAIT_SINGLE, &*ids), step!(NUDGE), step!(RUN_NOW, &*ids, horizon_ms)];
+            let rows = link.commit(&steps).await?;
+            changed(&self.jobs, &rows[2..])
         };
         session.transact(Access::Once, deadline, run_now).await
     }
@@ -74,7 +83,12 @@ impl Task for RunNow {
 impl Task for CancelUnstarted {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {
         let deadline = catch_up(session, &self.jobs, deadline).await?;
-        let cancel = async |link: &Link| change(link, CANCEL_UNSTARTED, &self.jobs).await.map(drop);
+        let cancel = async |link: &Link| {
+            if let [job] = &self.jobs[..] {
+                link.run([step!(AWAIT_SINGLE, vec![uuid(job)])]).await?;
+            }
+            change(link, CANCEL_UNSTARTED, &self.jobs).await.map(drop)
+        };
         session.transact(Access::Idempotent, deadline, cancel).await
     }
 }
@@ -86,10 +100,12 @@ impl Task for Delete {
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |link: &Link| {
             let states = [JobState::Succeeded, JobState::Dead, JobState::Cancelled];
-            let steps =
-                states.map(|state| step!(DELETE, i16::from(state.number()), &*ids, i64::MAX));
+            let mut steps = vec![step!(AWAIT_SINGLE_FINISHED, &*ids)];
+            steps.extend(
+                states.map(|state| step!(DELETE, i16::from(state.number()), &*ids, i64::MAX)),
+            );
             let rows = link.commit(&steps).await?;
-            changed(&self.jobs, &rows)
+            changed(&self.jobs, &rows[1..])
         };
         session.transact(Access::Once, deadline, delete).await
     }

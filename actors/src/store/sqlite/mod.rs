@@ -31,6 +31,7 @@ mod gates;
 mod holds;
 mod inbox;
 mod jobs;
+mod kin;
 mod layout;
 mod leases;
 mod mailbox;

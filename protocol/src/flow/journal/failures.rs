@@ -9,7 +9,7 @@ use super::{DEADLINE_STEP, Fault, Journal, Stop, failed_outcomes};
 use crate::flow::notes::{Failure, Note};
 use crate::flow::setbacks::{Cause, Origin, Setback};
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, cut};
-use crate::store::mailbox::read_outcome;
+use crate::store::mailbox::{Arrival, Source, read_outcome};
 
 /// What has caused a handler's error.
 #[derive(Debug, Default)]
@@ -20,6 +20,18 @@ pub struct Blame {
     /// without using up an attempt.
     pub is_stale: bool,
     signals: Vec<Setback>,
+}
+
+impl Blame {
+    /// Returns the sources of the malformed signals among the causes. A signal that an earlier attempt
+    /// got past is not one of them, because only the code has changed.
+    pub fn malformed(&self) -> Vec<Source> {
+        let source = |it: &Setback| {
+            let Cause::Signal(answer) = &it.cause else { return None };
+            Some(serde_json::from_str::<Arrival<'_>>(answer).ok()?.source)
+        };
+        self.signals.iter().filter_map(source).collect()
+    }
 }
 
 impl Journal {

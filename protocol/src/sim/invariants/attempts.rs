@@ -59,6 +59,10 @@ impl Invariant for Attempts {
             }
             Call::Reap(reap) => !reap.ended,
             Call::Register(register) => !register.ended,
+            Call::Continue(..) => {
+                applied.changes.iter().for_each(|change| self.retried(change.job));
+                false
+            }
             Call::Retire(_) => true,
             _ => false,
         };

@@ -26,6 +26,7 @@ mod permits;
 mod precedence;
 mod prerequisites;
 mod queues;
+mod replays;
 mod serial;
 mod silence;
 mod ticks;
@@ -58,6 +59,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<permits::Permits>::default(),
         Box::<prerequisites::Prerequisites>::default(),
         Box::new(queues::ServedQueues),
+        Box::<replays::Replays>::default(),
         Box::<serial::SerialJobs>::default(),
         Box::<silence::Silence>::default(),
         Box::new(ticks::TicksOnce),

@@ -183,6 +183,12 @@ fn is_allowed(
                 && before.state == JobState::Running
                 && steps(0)
         }
+        Call::Continue(.., request) => {
+            request.claim == Claim { job: *job, token: before.token }
+                && before.state == JobState::Running
+                && !before.is_cancelled
+                && becomes(JobState::Scheduled, None, 0)
+        }
         Call::Transfer(_, request) => {
             holds(&request.claims, &request.from)
                 && live(&request.to)

@@ -55,7 +55,10 @@ impl Jobs {
                     let (owner, claims) = (self.owner_in(generation), vec![claim]);
                     self.ask(Call::Release(Release { owner, claims }));
                 }
-                Effect::Idle | Effect::Slot { .. } => {}
+                Effect::Slot { serial, is_granted } => {
+                    self.runner.slot_changed(now, serial, is_granted)
+                }
+                Effect::Idle => {}
             }
         }
     }

@@ -1,57 +1,86 @@
-//! The simulated handler of [`Act::Flow`], which uses every part of its mailbox.
-//!
-//! Steps are idempotent, so each attempt simply sends all of them again.
+//! The simulated handler of a flow, which runs a script by the real [rules](crate::flow).
 
-use std::time::Duration;
+mod attempt;
+mod script;
+mod steps;
+mod supervisor;
 
-use super::play::{Act, Play};
-use crate::job::{AttemptEnd, ClaimedJob, JobSpec};
-use crate::store::limits::WAIT_SNOOZE;
-use crate::store::mailbox::{Source, TIMED_OUT, Tie};
-use crate::store::{NewJob, SaveStep, Saved, StepValue, StoreResult};
+use std::fmt;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
-/// The timeout of each wait for the signal `go`.
-const TIMEOUT_MS: u64 = 700;
+pub(super) use self::attempt::Action;
+use self::attempt::Attempt;
+use self::script::Script;
+use super::messages::Reply;
+use super::play::Act;
+use crate::job::{AttemptEnd, ClaimedJob, RetryPolicy};
+use crate::jobs::executor::Serial;
+use crate::store::StoreResult;
+use crate::time::Instant;
 
-/// Returns the step at the position `nth`, unless the flow is over.
-pub(super) fn step(job: &ClaimedJob, nth: usize) -> Option<SaveStep> {
-    let tied = |name: &str, tie, acts: &[Act]| {
-        let new = |(nth, act): (u64, &Act)| {
-            let arguments =
-                Play { attempts: vec![(Duration::from_millis(60 << nth), *act)] }.arguments();
-            let id = job.spec.id.child(&format!("{name} {nth}"));
-            let spec = JobSpec { id, arguments, terms: Default::default(), ..(*job.spec).clone() };
-            NewJob { affinity: spec.origin.clone(), spec: spec.into(), claim: false, start: false }
-        };
-        let step = SaveStep::new(job.claim(), name, StepValue::Result("0".into()));
-        SaveStep { jobs: (0..).zip(acts).map(new).collect(), tie, ..step }
-    };
-    let wait = |name, source: &str, timeout_ms| {
-        let sources = vec![Source(source.into())];
-        SaveStep::new(job.claim(), name, StepValue::Wait { sources, timeout_ms, room: usize::MAX })
-    };
-    Some(match nth {
-        0 => tied("outer", Tie::Undo, &[Act::Succeed]),
-        1 => wait("optional", "signal go", Some(TIMEOUT_MS)),
-        2 => tied("inner", Tie::Undo, &[Act::Retry]),
-        3 => tied("parts", Tie::Attached, &[Act::Succeed, Act::Retry, Act::Fail]),
-        4 => wait("required", "signal go", Some(TIMEOUT_MS)),
-        5 => wait("done", "children parts", None),
-        _ => return None,
-    })
+/// One attempt of a flow.
+pub(super) struct Flow {
+    attempt: Rc<Attempt>,
+    future: Pin<Box<dyn Future<Output = AttemptEnd>>>,
+    /// Whether it has given up its slot.
+    pub(super) is_resident: bool,
 }
 
-/// Returns the end of the attempt, unless it goes on after this answer to the step `nth`.
-pub(super) fn end(nth: usize, answer: StoreResult<Saved>) -> Option<AttemptEnd> {
-    match answer {
-        Ok(Saved::Answered(json)) if nth == 4 && *json == *TIMED_OUT => {
-            Some(AttemptEnd::Permanent("no signal".into()))
-        }
-        Ok(Saved::Stored | Saved::Answered(_)) => None,
-        Ok(Saved::Waiting(left_ms)) => {
-            let delay = left_ms.map_or(WAIT_SNOOZE, Duration::from_millis);
-            Some(AttemptEnd::Snoozed { reason: "waits".into(), delay })
-        }
-        refused => Some(AttemptEnd::Retry { error: format!("{refused:?}"), after: None }),
+impl Flow {
+    /// Begins an attempt, if `act` is a flow.
+    pub(super) fn begin(
+        now: Instant,
+        serial: Serial,
+        job: &Arc<ClaimedJob>,
+        act: Act,
+        policy: RetryPolicy,
+    ) -> Option<Self> {
+        let (script, attempt) = (Script::of(act)?, Rc::new(Attempt::new(now, serial, job.clone())));
+        let future = Box::pin(supervisor::run(attempt.clone(), script, policy));
+        Some(Self { attempt, future, is_resident: false })
+    }
+
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        is_cancelled: bool,
+    ) -> (Vec<Action>, Poll<AttemptEnd>) {
+        self.attempt.clock.set(now);
+        self.attempt.wakes_at.set(None);
+        self.attempt.is_cancelled.set(is_cancelled);
+        let end = self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        (self.attempt.actions.take(), end)
+    }
+
+    pub(super) fn wakes_at(&self) -> Option<Instant> {
+        self.attempt.wakes_at.get()
+    }
+
+    /// Returns `true` if the handler is gone, and the attempt only waits for the store.
+    pub(super) fn is_concluding(&self) -> bool {
+        self.attempt.is_concluding.get()
+    }
+
+    pub(super) fn replied(&self, nth: usize, reply: StoreResult<Reply>) {
+        self.attempt.replied(nth, reply);
+    }
+
+    pub(super) fn hint(&self, digest: u32) {
+        self.attempt.journal().branches.hint(digest);
+    }
+
+    /// Takes the executor's answer to a request to rest or to resume.
+    pub(super) fn slot_changed(&mut self, is_granted: bool) {
+        self.is_resident ^= is_granted;
+        self.attempt.slot.set(Some(is_granted));
+    }
+}
+
+impl fmt::Debug for Flow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.attempt.journal().fmt(f)
     }
 }

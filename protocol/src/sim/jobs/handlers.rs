@@ -1,10 +1,13 @@
 //! Polls simulated handlers, each only while the lease of its claim is valid.
 
+use std::task::Poll;
+
+use super::flow::{Action, Flow};
 use super::messages::ToHandler;
 use super::play::Act;
 use super::runner::{Blocked, POLL_EVERY, Run, Turn};
-use super::{Call, Jobs, Message, Output, Part, family, flow};
-use crate::job::{AttemptEnd, ClaimedJob};
+use super::{Jobs, Message, Output, Part};
+use crate::job::AttemptEnd;
 use crate::jobs::executor::{Input, Serial};
 use crate::limits::LONG_POLL;
 use crate::time::Instant;
@@ -37,11 +40,13 @@ impl Jobs {
                 self.runner.blocked.insert(run.shard, blocked);
             }
             let first = turn.first.then(|| (run.act, run.job.clone()));
-            self.outputs.push_back(Output::Polled(turn));
-            match first {
-                Some((Act::Flow, job)) => self.send_step(serial, &job, 0),
-                Some((Act::Pay | Act::Receive, job)) => self.begin_turn(now, serial, job),
-                _ => {}
+            if turn.first {
+                run.flow = Flow::begin(now, serial, &run.job, run.act, self.config.retry);
+            }
+            self.outputs.extend((!run.is_concluding()).then_some(Output::Polled(turn)));
+            self.poll_flow(now, serial);
+            if let Some((Act::Pay | Act::Receive, job)) = first {
+                self.begin_turn(now, serial, job);
             }
             if over {
                 self.end(serial);
@@ -51,21 +56,34 @@ impl Jobs {
 
     /// Continues a handler that has waited for the store.
     pub(super) fn answered(&mut self, now: Instant, serial: Serial, answer: ToHandler) {
-        let run = self.runner.runs.get(&serial).filter(|run| self.lease_holds(run.generation, now));
-        let Some(job) = run.map(|run| run.job.clone()) else { return };
-        let ToHandler::Saved(nth, saved) = answer else {
-            return self.continue_turn(now, serial, answer);
-        };
-        match flow::end(nth, saved) {
-            Some(end) => self.returned(serial, end),
-            None => self.send_step(serial, &job, nth + 1),
+        let Some(run) = self.runner.runs.get(&serial) else { return };
+        let may_run = self.lease_holds(run.generation, now);
+        match (answer, &run.flow) {
+            (ToHandler::Saved(nth, reply), Some(flow)) => {
+                flow.replied(nth, reply);
+                if may_run {
+                    self.poll_flow(now, serial);
+                }
+            }
+            (answer, _) if may_run => self.continue_turn(now, serial, answer),
+            _ => {}
         }
     }
 
-    fn send_step(&mut self, serial: Serial, job: &ClaimedJob, nth: usize) {
-        match flow::step(job, nth) {
-            Some(step) => self.ask(Call::Step(serial, nth, family::vary(&job.spec, step))),
-            None => self.end(serial),
+    fn poll_flow(&mut self, now: Instant, serial: Serial) {
+        let Some(run) = self.runner.runs.get_mut(&serial) else { return };
+        let Some(flow) = &mut run.flow else { return };
+        let (actions, end) = flow.poll(now, run.is_dropped);
+        run.next_poll = flow.wakes_at().map_or(run.next_poll, |at| at.min(run.next_poll));
+        for action in actions {
+            match action {
+                Action::Ask(call) => self.ask(call),
+                Action::Executor(input) => self.post(Part::Executor, Message::Executor(input)),
+                Action::Began(step) => self.outputs.push_back(Output::StepBegan(step)),
+            }
+        }
+        if let Poll::Ready(end) = end {
+            self.returned(serial, end);
         }
     }
 
@@ -113,7 +131,7 @@ impl Jobs {
 fn end_of(run: &Run) -> Option<AttemptEnd> {
     Some(match run.act {
         _ if run.is_dropped => AttemptEnd::Cancelled,
-        Act::Succeed | Act::Block | Act::Flow => {
+        Act::Succeed | Act::Block | Act::Flow | Act::Script(_) => {
             AttemptEnd::Succeeded(run.job.spec.id.to_string().into())
         }
         Act::Retry => AttemptEnd::Retry { error: "not yet".into(), after: None },

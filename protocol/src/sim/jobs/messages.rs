@@ -14,6 +14,7 @@ use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::affinity::{Claimed, Route};
+use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::turns::{CommitTurn, Committed, ReadTurn, State};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
@@ -55,6 +56,8 @@ pub enum Message {
     ExecutorBatch(Vec<executor::Input>),
     /// To a handler.
     Handler(Serial, ToHandler),
+    /// To a running flow: the source with this digest may be ready.
+    Hint(JobId, u32),
     /// An audit on its way from the deque to the executor.
     AuditExecutor(Audit),
     /// To the keeper of leases.
@@ -76,6 +79,7 @@ impl Message {
             Self::Executor(_)
             | Self::ExecutorBatch(_)
             | Self::AuditExecutor(_)
+            | Self::Hint(..)
             | Self::Handler(..) => Part::Executor,
             Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
@@ -110,12 +114,36 @@ pub enum ToDeque {
 /// The store's response to a handler.
 #[derive(Clone, Debug)]
 pub enum ToHandler {
-    /// To its step at this position.
-    Saved(usize, StoreResult<Saved>),
+    /// To the request of a flow with this number.
+    Saved(usize, StoreResult<Reply>),
     /// To the read of its turn.
     Read(StoreResult<(State, Vec<std::sync::Arc<JobSpec>>)>),
     /// To the commit of its turn.
     Committed(StoreResult<Committed>),
+}
+
+/// The store's response to a flow.
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// To the read of its steps.
+    Flow(StoredFlow),
+    /// To a step.
+    Saved(Saved),
+    /// To the end of its run.
+    Continued(Continued),
+}
+
+/// A step that a flow has begun, and not only replayed.
+#[derive(Clone, Debug)]
+pub struct StepBegan {
+    /// The flow.
+    pub job: JobId,
+    /// The number of its run.
+    pub run: u32,
+    /// The name of the step.
+    pub step: String,
+    /// The steps that the handler had passed before, in order, each with its result or handled failure.
+    pub history: Vec<(String, std::sync::Arc<str>)>,
 }
 
 /// A thief's request.
@@ -173,8 +201,12 @@ pub enum Call {
     Finish(Receipt, Finish),
     /// By the executor.
     Unstart(Serial, Unstart),
-    /// By a handler, for its step at this position.
+    /// By a flow, as its request with this number.
     Step(Serial, usize, SaveStep),
+    /// By a flow, as its request with this number.
+    ReadFlow(Serial, usize, ReadFlow),
+    /// By a flow, as its request with this number.
+    Continue(Serial, usize, Continue),
     /// By a handler.
     ReadTurn(Serial, ReadTurn),
     /// By a handler.
@@ -226,6 +258,8 @@ impl Call {
             Self::Start(..)
             | Self::Finish(..)
             | Self::Unstart(..)
+            | Self::ReadFlow(..)
+            | Self::Continue(..)
             | Self::Step(..)
             | Self::ReadTurn(..)
             | Self::CommitTurn(..) => Part::Executor,

@@ -27,6 +27,8 @@ pub enum Act {
     Crash,
     /// Registers compensations, waits for signals, and starts and awaits children.
     Flow,
+    /// Is a flow whose script is generated from this seed.
+    Script(u32),
     /// Is a message to the durable actor of its serial key, which sends a `Receive` to another.
     Pay,
     /// Is a message that only changes the state of its actor.
@@ -45,6 +47,7 @@ impl Play {
                 Act::Block => 'b',
                 Act::Crash => 'c',
                 Act::Flow => 'w',
+                Act::Script(seed) => return format!("{seed}g"),
                 Act::Pay => 'p',
                 Act::Receive => 'v',
             };
@@ -67,6 +70,7 @@ impl Play {
             "b" => Act::Block,
             "c" => Act::Crash,
             "w" => Act::Flow,
+            "g" => return (Duration::ZERO, Act::Script(ms.parse().expect("a seed"))),
             "p" => Act::Pay,
             "v" => Act::Receive,
             _ => Act::Fail,

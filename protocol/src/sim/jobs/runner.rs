@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::flow::Flow;
 use super::play::{Act, Play};
-use crate::id::Generation;
+use crate::id::{Generation, JobId};
 use crate::job::ClaimedJob;
 use crate::jobs::executor::{Seat, Serial};
 use crate::time::Instant;
@@ -36,11 +37,18 @@ pub(super) struct Run {
     pub(super) next_poll: Instant,
     pub(super) ends: Instant,
     pub(super) act: Act,
+    pub(super) flow: Option<Flow>,
     /// Dropped before its end, for its job was cancelled.
     pub(super) is_dropped: bool,
     /// The turn that waits for the store.
     pub(super) turn: Option<Box<crate::durable::Turn>>,
     pub(super) seat: Option<Seat>,
+}
+
+impl Run {
+    pub(super) fn is_concluding(&self) -> bool {
+        self.flow.as_ref().is_some_and(Flow::is_concluding)
+    }
 }
 
 /// A handler that does not await.
@@ -56,6 +64,8 @@ pub(super) struct Blocked {
 #[derive(Debug, Default)]
 pub(super) struct Runner {
     pub(super) runs: BTreeMap<Serial, Run>,
+    /// How often a resident flow has got a slot again.
+    pub(super) resumptions: u32,
     /// The shards that do not turn.
     pub(super) blocked: BTreeMap<usize, Blocked>,
     /// How every attempt ends, after a millisecond, while the node is broken.
@@ -78,7 +88,7 @@ impl Runner {
         };
         // The store's answers end such a handler.
         let ends = now
-            + if matches!(act, Act::Flow | Act::Pay | Act::Receive) {
+            + if matches!(act, Act::Flow | Act::Script(_) | Act::Pay | Act::Receive) {
                 Duration::from_secs(3_600)
             } else {
                 takes
@@ -93,6 +103,7 @@ impl Runner {
             next_poll,
             ends,
             act,
+            flow: None,
             is_dropped,
             turn: None,
             seat,
@@ -119,14 +130,30 @@ impl Runner {
         }
     }
 
+    pub(super) fn hint(&mut self, now: Instant, job: JobId, digest: u32) {
+        for run in self.runs.values_mut().filter(|run| run.job.spec.id == job) {
+            run.flow.iter().for_each(|flow| flow.hint(digest));
+            run.next_poll = now;
+        }
+    }
+
+    pub(super) fn slot_changed(&mut self, now: Instant, serial: Serial, is_granted: bool) {
+        if let Some(Run { flow: Some(flow), next_poll, .. }) = self.runs.get_mut(&serial) {
+            self.resumptions += u32::from(flow.is_resident);
+            flow.slot_changed(is_granted);
+            *next_poll = now;
+        }
+    }
+
     pub(super) fn abort(&mut self, serial: Serial) {
         self.runs.remove(&serial);
     }
 
-    /// Counts the calls of handlers. The jobs of a chunk share one.
+    /// Counts the calls of handlers that have a slot. The jobs of a chunk share one.
     pub(super) fn running(&self) -> usize {
         let chunks = self.runs.values().filter_map(|run| Some(run.seat?.chunk));
-        self.runs.len() - chunks.clone().count()
+        let residents = self.runs.values().flat_map(|run| &run.flow).filter(|it| it.is_resident);
+        self.runs.len() - residents.count() - chunks.clone().count()
             + chunks.collect::<std::collections::BTreeSet<_>>().len()
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::World;
+use crate::flow::notes::rewind_point;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::job::{Due, JobSpec, Terms};
 use crate::jobs::deque::{self, PendingInserts};
@@ -13,7 +14,8 @@ use crate::jobs::outcomes::{Answer, Input, WaiterId};
 use crate::sim::host::HostIx;
 use crate::sim::jobs::{Call, Message, Part, Refused, ToDeque};
 use crate::sim::state::{ClientEvent, JobsEvent, Order, Process, Wanted};
-use crate::store::{Cancel, Insert, NewJob, Replay};
+use crate::store::runs::{ReadFlow, Rewind, Rewound};
+use crate::store::{Cancel, Insert, NewJob, Replay, StepRecord};
 
 /// How long a client waits for a ticket before it submits the job again, and how often it looks
 /// whether the node at which it awaits the outcome still lives.
@@ -117,6 +119,23 @@ impl World {
     /// first outcome that it has received.
     pub fn retry(&mut self, job: JobId) -> bool {
         let is_requeued = self.ask(&Replay { jobs: vec![job] }) == [job];
+        self.operated(job, is_requeued)
+    }
+
+    /// Rewinds a flow as an operator does, and returns `true` unless that is refused.
+    pub fn rewind(&mut self, job: JobId, step: &str) -> bool {
+        let flow = self.ask(&ReadFlow { job });
+        let Some(from) = rewind_point(&flow.steps, step) else { return false };
+        let is_done = self.ask(&Rewind { job, run: flow.run, from }) == Rewound::Done;
+        self.operated(job, is_done)
+    }
+
+    /// Returns the steps that a flow has discarded by continuing.
+    pub fn past_steps(&self, job: &JobId) -> Vec<StepRecord> {
+        self.with_jobs().store.past_steps.get(job).cloned().unwrap_or_default()
+    }
+
+    fn operated(&mut self, job: JobId, is_requeued: bool) -> bool {
         // The changes must not be attributed to the next request.
         self.with_jobs_mut().store.take_changes();
         if is_requeued {

@@ -175,7 +175,30 @@ impl World {
         crate::store::JobTable: Apply<R>,
     {
         let now = self.store_time();
-        self.with_jobs_mut().store.table.apply(now, request).expect("the request needs no lease")
+        let response = self.with_jobs_mut().store.table.apply(now, request);
+        self.hint_flows();
+        response.expect("the request needs no lease")
+    }
+
+    /// Notifies running flows of their arrivals. A notice is lost as often as a datagram.
+    fn hint_flows(&mut self) {
+        for (job, digest) in self.with_jobs_mut().store.table.take_mail() {
+            let owner = self.standing_of(&job).and_then(|it| it.owner);
+            if let Some(host) = self.hosts.iter().position(|it| Some(&it.id) == owner.as_ref())
+                && self.rng.f64() >= self.network.faults.loss
+            {
+                self.mail(host, Part::Outside, Message::Hint(job, digest));
+            }
+        }
+    }
+
+    /// Returns how often a resident flow has got a slot again in the running processes.
+    pub fn resumptions(&self) -> u32 {
+        self.hosts
+            .iter()
+            .filter_map(|it| it.machines.as_ref()?.jobs.as_deref())
+            .map(Jobs::resumptions)
+            .sum()
     }
 
     /// What the store reports of a job.
@@ -340,6 +363,7 @@ impl World {
         let (answer, applied) = store.visit(&mut rng, host, now, call);
         self.check_store(host, &applied);
         self.note_applied(host, &applied);
+        self.hint_flows();
         if let Some(priority) = self.with_jobs_mut().store.table.take_released() {
             self.notify(host, Notice::Nudge(Nudge::now(priority)));
         }
@@ -376,6 +400,7 @@ impl World {
             Output::Settle(victim, offer, taken) => self.settle(host, &victim, offer, taken),
             Output::Disconnect => self.disconnect(host),
             Output::Polled(turn) => self.polled(host, &turn.job.spec.id),
+            Output::StepBegan(_) => {}
             Output::Accepted(job, accepted) => self.accepted(host, job, accepted),
             Output::Outcome(waiter, answer) => self.outcome(waiter, answer),
             Output::GenerationChanged(generation) => {

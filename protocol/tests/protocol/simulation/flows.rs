@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{JobState, Terms};
+use meshwork_protocol::sim::invariants::finished;
 use meshwork_protocol::sim::jobs::{Act, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
 use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox, Receiver};
 use meshwork_protocol::store::mesh_limits::Limit;
-use meshwork_protocol::store::{ReadJob, ReadSteps};
+use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps, RunNow};
 
 use super::jobs_common::{calm, ms, settle_store, small, swim};
 
@@ -44,8 +46,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
             // Some signals arrive between a poll and its snooze.
             world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..300) }));
         }
-        calm(&mut world);
-        settle_store(&mut world);
+        settle_flows(&mut world);
         for (job, sent) in sent {
             seen_states.fetch_or(1 << check(&mut world, job, &sent).number(), Ordering::Relaxed);
         }
@@ -89,8 +90,7 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
             }
             world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..300) }));
         }
-        calm(&mut world);
-        settle_store(&mut world);
+        settle_flows(&mut world);
         for flow in flows {
             let is_undone = |job: JobId| world.standing_of(&job.child("outer 0")).is_some();
             if is_undone(flow) && is_undone(flow.child("parts 0")) {
@@ -102,13 +102,98 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
     assert!(retries.into_inner() > 0 && nested_compensations.into_inner() > 0);
 }
 
+/// The simulator's invariants check the replays, the slots and the limits.
+#[test]
+fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() {
+    let seen = [const { AtomicU32::new(0) }; 4];
+    let [resumed, continued, rewound, halted] = &seen;
+    for_seeds(RUNS / 4, |seed| {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        world.allow_false_deaths();
+        world.set_limit("k".into(), Limit::new().concurrency(rng.u32(1..4)));
+        *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
+        let (mut flows, mut sent) = (Vec::new(), BTreeMap::<JobId, BTreeSet<String>>::new());
+        for turn in 0..150 {
+            let (host, tied) = (rng.usize(..3), world.tied_jobs());
+            let is_open =
+                |job: &JobId| world.standing_of(job).is_some_and(|it| !it.state.is_final());
+            let open: Vec<JobId> = flows.iter().chain(&tied).copied().filter(is_open).collect();
+            match (rng.u32(..60), rng.choice(open), rng.choice(tied)) {
+                _ if world.hosts()[host].machines.is_none() => world.start(host),
+                _ if turn % 15 == 0 => {
+                    let serial = ["a", "b"].get(rng.usize(..6)).map(|it| (*it).into());
+                    let terms =
+                        Terms { serial, limit: rng.bool().then(|| "k".into()), ..Terms::default() };
+                    let play = Play { attempts: vec![(ms(0), Act::Script(rng.u32(..)))] };
+                    flows.push(world.submit(host, Order { play, terms, ..Order::default() }));
+                }
+                (0, ..) => world.crash(host),
+                (1, ..) if !world.is_paused(host) => world.pause(host),
+                (2..=18, ..) if world.is_paused(host) => world.resume(host),
+                (2, Some(job), _) => world.cancel(job),
+                (3..=6, _, Some(job)) => _ = world.retry(job),
+                (7..=14, Some(job), _) | (15..=18, _, Some(job)) => {
+                    if let Some(step) = rng.choice(listed(&world.ask(&ReadSteps::all(job)))) {
+                        rewound.fetch_add(world.rewind(job, &step.name).into(), Ordering::Relaxed);
+                    }
+                }
+                (19..=24, ..) => _ = halted.fetch_add(resume_halted(&mut world), Ordering::Relaxed),
+                (_, Some(job), _) => {
+                    let id = rng.u8(..12).to_string();
+                    assert_eq!(world.ask(&go(job, &id)), Posted::Stored(job));
+                    sent.entry(job).or_default().insert(id);
+                }
+                _ => {}
+            }
+            world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..200) }));
+        }
+        settle_flows(&mut world);
+        resumed.fetch_add(world.resumptions(), Ordering::Relaxed);
+        for (job, sent) in sent {
+            check_signals(&mut world, job, &sent);
+            continued.fetch_add((!world.past_steps(&job).is_empty()).into(), Ordering::Relaxed);
+        }
+    });
+    assert!(seen.iter().all(|it| it.load(Ordering::Relaxed) > 0), "{seen:?}");
+}
+
+fn resume_halted(world: &mut World) -> u32 {
+    let jobs = world.wanted().map(|(job, _)| *job).chain(world.tied_jobs()).collect();
+    let resumed = world.ask(&RunNow { jobs, only_halted: true });
+    if !resumed.is_empty() {
+        world.announce(0);
+    }
+    resumed.len().try_into().unwrap()
+}
+
+/// Ends all faults, and resumes halted flows until all jobs have finished.
+fn settle_flows(world: &mut World) {
+    calm(world);
+    for _ in 0..120 {
+        if world.hosts()[0].machines.is_none() {
+            world.start(0);
+        }
+        resume_halted(world);
+        world.run_for(ms(500));
+        let counts = world.ask(&CountJobs);
+        if finished(world).is_ok()
+            && JobState::ALL.iter().all(|it| it.is_final() || counts.of(*it) == 0)
+        {
+            break;
+        }
+    }
+    settle_store(world);
+}
+
 fn go(job: JobId, id: &str) -> PostSignal {
     let (to, signal) = (Receiver::Job { job }, "go".parse().unwrap());
     PostSignal { to, signal, id: id.into(), payload: id.into(), start: None }
 }
 
-fn check(world: &mut World, job: JobId, sent: &BTreeSet<String>) -> JobState {
-    let (steps, mail) = (world.ask(&ReadSteps::all(job)), world.ask(&ReadMailbox { job }));
+fn check_signals(world: &mut World, job: JobId, sent: &BTreeSet<String>) {
+    let steps = [world.past_steps(&job), world.ask(&ReadSteps::all(job))].concat();
+    let mail = world.ask(&ReadMailbox { job });
     let results = steps.iter().filter_map(|step| step.result.as_deref());
     let arrivals = results.filter_map(|json| serde_json::from_str::<Arrival<'_>>(json).ok());
     let received = arrivals.filter(|it| it.source.0 == "signal go").map(|it| it.values[0].get());
@@ -116,7 +201,11 @@ fn check(world: &mut World, job: JobId, sent: &BTreeSet<String>) -> JobState {
     let mut all: Vec<&str> = received.chain(unread).collect();
     all.sort_unstable();
     assert!(all.iter().eq(sent), "{job}: {all:?} of {sent:?}");
+}
 
+fn check(world: &mut World, job: JobId, sent: &BTreeSet<String>) -> JobState {
+    check_signals(world, job, sent);
+    let steps = world.ask(&ReadSteps::all(job));
     let state = world.standing_of(&job).unwrap().state;
     let mut ends = Vec::new();
     for name in ["parts", "inner", "outer"] {

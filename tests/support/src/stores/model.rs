@@ -613,11 +613,15 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             let job = m.claim.job;
             let _saved =
                 (both!(m), both!(mailbox::ReadMailbox { job }), both!(runs::ReadFlow { job }));
+            let _kin = both!(kin::ReadKin { job });
             gives_nothing!(ReadSteps::all(job))
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),
-        Step::Signal(m) => gives_nothing!(m),
+        Step::Signal(m) => match &m.start {
+            Some(job) => changes_flow!(job.spec.id, m.clone()),
+            None => gives_nothing!(m),
+        },
         Step::Turns(max) => {
             for running in
                 ask(&model.store, ClaimsOf { owner: owner("a", 1) }).await.unwrap().running

@@ -1,0 +1,32 @@
+//! Reads the place of a job in its family.
+
+use meshwork_protocol::store::kin::{Kin, ReadKin};
+use tokio_postgres::Row;
+
+use super::reads::Read;
+use super::rows::{RowError, job_id, uuid};
+use super::step::{Step, step};
+
+const KIN: &str = "
+    SELECT (SELECT m.job FROM meshwork.mail m WHERE m.child = s.id LIMIT 1),
+        s.tenant, CASE WHEN s.state IN ({UNFINISHED}) THEN s.serial_key END,
+        array_remove(ARRAY(
+            SELECT m.payload::jsonb ->> 'serial_key' FROM meshwork.mail m
+            WHERE m.job = s.id AND m.source LIKE 'undo %' AND meshwork.is_pending(m) ORDER BY m.seq
+        ), NULL)
+    FROM meshwork.job_states s WHERE s.id = $1";
+
+impl Read for ReadKin {
+    fn query(&self) -> Step<'_> {
+        step!(KIN, uuid(&self.job))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Kin, RowError> {
+        let Some(row) = rows.first() else { return Ok(Kin::default()) };
+        Ok(Kin {
+            parent: row.try_get::<_, Option<_>>(0)?.map(job_id),
+            key: row.try_get::<_, Option<_>>(1)?.zip(row.try_get(2)?),
+            undo_keys: row.try_get(3)?,
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Decides whether an idle flow stays in memory, and how a suspended or stopped attempt ends.
+
+use std::time::Duration;
+
+use super::branches::{Branches, Sight};
+use super::journal::{Fault, Stop};
+use crate::job::AttemptEnd;
+use crate::store::limits::RESIDENCY;
+use crate::time::Instant;
+
+/// What the node knows about a flow whose steps all sleep or wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Idle {
+    /// What the handler awaits outside its steps.
+    pub sight: Sight,
+    /// The timeout of the attempt.
+    pub limit: Option<Duration>,
+    /// Whether the job is cancelled, or its node is shutting down.
+    pub is_stopping: bool,
+    /// Whether the store notifies the flow of arrivals.
+    pub has_hints: bool,
+}
+
+/// How an idle flow stays in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stay {
+    /// How long it waits for an event.
+    pub patience: Duration,
+    /// If the flow should give up its slot meanwhile, how long it then waits for a new one.
+    pub slot_patience: Option<Duration>,
+    /// Whether the flow stays even if it has to keep its slot.
+    pub may_keep_slot: bool,
+    /// Whether it [polls](Branches::rest) its waits meanwhile.
+    pub polls: bool,
+}
+
+impl Branches {
+    /// Returns how an idle flow stays in memory, or `None` if it is suspended at once.
+    pub fn stay(&self, now: Instant, idle: Idle) -> Option<Stay> {
+        let patience = self.patience(now, idle.sight, idle.limit);
+        (!idle.is_stopping && !patience.is_zero()).then_some(Stay {
+            patience,
+            slot_patience: match idle.sight {
+                Sight::Clear => idle.has_hints.then_some(RESIDENCY),
+                // A hidden branch would lose its progress, so it waits for as long as it takes.
+                Sight::Hidden => Some(Duration::MAX),
+                Sight::Foreign => None,
+            },
+            may_keep_slot: idle.sight != Sight::Clear,
+            polls: idle.sight == Sight::Foreign,
+        })
+    }
+
+    /// Returns the end that suspends the flow, and what that drops until the flow wakes.
+    ///
+    /// Delays count from `store_now`, which differs from `now` if a test has stopped the store's clock.
+    pub fn suspend(&self, now: Instant, store_now: Instant, idle: Idle) -> (AttemptEnd, Sight) {
+        let is_cut_short = idle.is_stopping || self.is_out_of_time(now, idle.limit);
+        if !self.is_idle() || (is_cut_short && idle.sight != Sight::Clear) {
+            // A branch could go on, but not in this attempt.
+            return (at_once("waiting for a slot"), Sight::Clear);
+        }
+        let (reason, delay) = self.suspension(store_now).unwrap_or_default();
+        let remark = match idle.sight {
+            Sight::Clear => "",
+            Sight::Hidden => "; anything that its join awaited outside a step was dropped",
+            Sight::Foreign => "; a branch that awaited something outside a step was dropped",
+        };
+        (AttemptEnd::Snoozed { reason: reason + remark, delay }, idle.sight)
+    }
+
+    /// Returns the suspension that replaces a timeout after `limit`, if the flow sleeps or only waits.
+    pub fn on_timeout(&self, store_now: Instant, limit: Duration) -> Option<AttemptEnd> {
+        let (reason, delay) = self.suspension(store_now).filter(|_| self.outlasts_timeout())?;
+        // A branch is unfinished, and must not have to wait for the end of a long sleep.
+        Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) })
+    }
+}
+
+impl Stop {
+    /// Returns the end of an attempt that stops for this reason.
+    pub fn end(&self) -> AttemptEnd {
+        match self {
+            Self::Draining => at_once("its node is shutting down"),
+            Self::Continue(_) => AttemptEnd::Continued,
+            Self::Deadline => AttemptEnd::Permanent("the deadline of the flow has passed".into()),
+            Self::Fault(Fault::Store, error) => {
+                AttemptEnd::Retry { error: error.clone(), after: None }
+            }
+            Self::Fault(_, error) => AttemptEnd::Permanent(error.clone()),
+            Self::Cancelled => AttemptEnd::Cancelled,
+        }
+    }
+}
+
+fn at_once(reason: &str) -> AttemptEnd {
+    AttemptEnd::Snoozed { reason: reason.into(), delay: Duration::ZERO }
+}

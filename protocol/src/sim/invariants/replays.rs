@@ -1,0 +1,46 @@
+//! Checks that suspension is invisible. Once a step has begun, every attempt of its run gets the results
+//! and handled failures that preceded it, in the same order, and begins none of those steps again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::id::JobId;
+use crate::sim::jobs::{Output as JobsOutput, StepBegan};
+use crate::sim::machines::Output;
+use crate::sim::world::{Invariant, Step};
+
+type History = Vec<(String, Arc<str>)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Replays {
+    /// The longest history on which a step of each run has depended.
+    histories: BTreeMap<(JobId, u32), History>,
+}
+
+impl Invariant for Replays {
+    fn name(&self) -> &'static str {
+        "suspension is invisible"
+    }
+
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
+    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+        for output in step.outputs {
+            let Output::Jobs(JobsOutput::StepBegan(StepBegan { job, run, step, history })) = output
+            else {
+                continue;
+            };
+            let known = self.histories.entry((*job, *run)).or_default();
+            if history.starts_with(known) {
+                known.clone_from(history);
+            } else if !known.starts_with(history) || known.iter().any(|(name, _)| name == step) {
+                return Err(format!(
+                    "run {run} of {job} begins `{step}` after {history:?}, but had got {known:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

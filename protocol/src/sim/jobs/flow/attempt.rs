@@ -1,0 +1,174 @@
+//! The state of one attempt of a simulated flow, and the events that its futures can await.
+//!
+//! There are no wakers. The attempt is polled after each event, and at the earliest time that it awaits.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::flow::{Journal, Stop};
+use crate::job::ClaimedJob;
+use crate::jobs::executor::{Input, Serial};
+use crate::sim::jobs::messages::{Call, Reply, StepBegan};
+use crate::store::runs::StoredFlow;
+use crate::store::{SaveStep, Saved, StoreResult};
+use crate::time::Instant;
+
+/// How often a handler sends a request that the store fails.
+const TRIES: usize = 3;
+
+pub(in crate::sim::jobs) enum Action {
+    Ask(Call),
+    Executor(Input),
+    Began(StepBegan),
+}
+
+struct Request {
+    call: Call,
+    tries: usize,
+    reply: Option<StoreResult<Reply>>,
+}
+
+pub(super) struct Attempt {
+    pub(super) serial: Serial,
+    pub(super) job: Arc<ClaimedJob>,
+    /// The time by the node's clock.
+    pub(super) clock: Cell<Instant>,
+    pub(super) wakes_at: Cell<Option<Instant>>,
+    pub(super) is_cancelled: Cell<bool>,
+    pub(super) has_hints: Cell<bool>,
+    /// Whether the handler has returned or was dropped.
+    pub(super) is_concluding: Cell<bool>,
+    /// The executor's answer about the slot.
+    pub(super) slot: Cell<Option<bool>>,
+    pub(super) actions: RefCell<Vec<Action>>,
+    /// See [`StepBegan::history`].
+    pub(super) history: RefCell<Vec<(String, Arc<str>)>>,
+    journal: RefCell<Journal>,
+    loaded_at: Cell<Instant>,
+    requests: RefCell<Vec<Request>>,
+    /// The request with the latest batch of notes.
+    notes: Cell<Option<usize>>,
+}
+
+/// Waits until `check` returns a value.
+pub(super) async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
+}
+
+impl Attempt {
+    pub(super) fn new(now: Instant, serial: Serial, job: Arc<ClaimedJob>) -> Self {
+        Self {
+            serial,
+            job,
+            clock: now.into(),
+            wakes_at: None.into(),
+            is_cancelled: false.into(),
+            has_hints: false.into(),
+            is_concluding: false.into(),
+            slot: None.into(),
+            actions: RefCell::default(),
+            history: RefCell::default(),
+            journal: Journal::new(StoredFlow::default(), 0).into(),
+            loaded_at: now.into(),
+            requests: RefCell::default(),
+            notes: None.into(),
+        }
+    }
+
+    pub(super) fn load(&self, stored: StoredFlow) {
+        self.journal.replace(Journal::new(stored, 0));
+        self.loaded_at.set(self.clock.get());
+    }
+
+    pub(super) fn journal(&self) -> RefMut<'_, Journal> {
+        self.journal.borrow_mut()
+    }
+
+    /// Returns the time by the journal's clock.
+    pub(super) fn now(&self) -> Instant {
+        Instant::ZERO + self.clock.get().saturating_since(self.loaded_at.get())
+    }
+
+    pub(super) fn act(&self, action: Action) {
+        self.actions.borrow_mut().push(action);
+    }
+
+    pub(super) fn wake_in(&self, delay: Duration) {
+        let at = self.clock.get() + delay;
+        self.wakes_at.update(|known| Some(known.map_or(at, |known| known.min(at))));
+    }
+
+    /// Waits until `check` holds, and returns `false` if `limit` is over first.
+    pub(super) async fn within(&self, limit: Duration, check: impl Fn() -> bool) -> bool {
+        let end = self.now() + limit;
+        until(|| {
+            let (holds, left) = (check(), end.saturating_since(self.now()));
+            if holds || left.is_zero() {
+                return Some(holds);
+            }
+            self.wake_in(left);
+            None
+        })
+        .await
+    }
+
+    /// Sends the call that `call` makes of the request's number, and returns that number.
+    pub(super) fn send(&self, call: impl FnOnce(usize) -> Call) -> usize {
+        let mut requests = self.requests.borrow_mut();
+        let call = call(requests.len());
+        self.act(Action::Ask(call.clone()));
+        requests.push(Request { call, tries: 1, reply: None });
+        requests.len() - 1
+    }
+
+    pub(super) fn replied(&self, nth: usize, reply: StoreResult<Reply>) {
+        let request = &mut self.requests.borrow_mut()[nth];
+        if reply.is_err() && request.tries < TRIES {
+            request.tries += 1;
+            self.act(Action::Ask(request.call.clone()));
+        } else {
+            request.reply = Some(reply);
+        }
+    }
+
+    pub(super) async fn reply(&self, nth: usize) -> StoreResult<Reply> {
+        until(|| self.requests.borrow()[nth].reply.clone()).await
+    }
+
+    pub(super) async fn all_replies(&self) {
+        until(|| self.requests.borrow().iter().all(|it| it.reply.is_some()).then_some(())).await;
+    }
+
+    pub(super) fn write(&self, step: SaveStep) -> usize {
+        self.send(|nth| Call::Step(self.serial, nth, step))
+    }
+
+    /// Awaits the reply to a write, and returns `None` if the step may not be stored.
+    pub(super) async fn written(&self, nth: usize) -> Option<Saved> {
+        let Ok(Reply::Saved(saved)) = self.reply(nth).await else { return None };
+        if matches!(saved, Saved::Last | Saved::Cancelled) {
+            self.journal().stop(Stop::Cancelled);
+        }
+        Some(saved).filter(|it| !matches!(it, Saved::NotOwner | Saved::Cancelled))
+    }
+
+    /// Stores the notes that the journal has now, one batch at a time.
+    pub(super) async fn store_notes(&self) -> Option<()> {
+        let needed = self.journal().batches_needed();
+        loop {
+            let latest = self.notes.get();
+            if let Some(latest) = latest {
+                self.written(latest).await?;
+            }
+            if latest == self.notes.get() {
+                let Some(batch) = self.journal().next_batch(self.job.claim(), needed) else {
+                    return Some(());
+                };
+                self.notes.set(Some(self.write(batch)));
+            }
+        }
+    }
+}

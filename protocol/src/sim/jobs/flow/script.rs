@@ -1,0 +1,129 @@
+//! The scripts of simulated flows.
+
+use fastrand::Rng;
+
+use crate::sim::jobs::play::Act;
+
+/// The timeout of each wait for the signal `go`.
+pub(super) const TIMEOUT_MS: u64 = 700;
+
+/// The remainder of a seed by this number bounds the generations of children and runs that follow.
+const DEPTHS: u32 = 3;
+
+/// A sequence of named steps.
+pub(super) type Branch = Vec<(String, Op)>;
+
+pub(super) enum Op {
+    /// Works for this many milliseconds.
+    Work(u64),
+    /// Fails, and the handler goes on.
+    Declined,
+    /// Fails the first attempt.
+    Flaky,
+    /// Panics under the job's first few claims.
+    Mistake,
+    Sleep(u64),
+    /// Waits for the signal `go`. A timeout fails the flow if the signal is required.
+    Receive {
+        is_required: bool,
+    },
+    Compensate(Act),
+    Start(Vec<Act>),
+    /// Waits for the children of this step.
+    Await(String),
+}
+
+pub(super) enum Ending {
+    Succeed,
+    Fail,
+    Continue(Act),
+}
+
+/// One run of a flow.
+pub(super) struct Script {
+    /// The branches of each join.
+    pub(super) joins: Vec<Vec<Branch>>,
+    pub(super) ending: Ending,
+}
+
+impl Script {
+    /// Returns the script of a handler, if that is a flow.
+    pub(super) fn of(act: Act) -> Option<Self> {
+        match act {
+            Act::Flow => Some(Self::fixed()),
+            Act::Script(seed) => Some(
+                Generator { rng: Rng::with_seed(seed.into()), depth: seed % DEPTHS, names: 0 }
+                    .script(),
+            ),
+            _ => None,
+        }
+    }
+
+    fn fixed() -> Self {
+        let steps = [
+            ("outer", Op::Compensate(Act::Succeed)),
+            ("optional", Op::Receive { is_required: false }),
+            ("inner", Op::Compensate(Act::Retry)),
+            ("parts", Op::Start(vec![Act::Succeed, Act::Retry, Act::Fail])),
+            ("required", Op::Receive { is_required: true }),
+            ("done", Op::Await("parts".into())),
+        ];
+        Self {
+            joins: vec![vec![steps.map(|(name, op)| (name.into(), op)).into()]],
+            ending: Ending::Succeed,
+        }
+    }
+}
+
+struct Generator {
+    rng: Rng,
+    depth: u32,
+    names: u32,
+}
+
+impl Generator {
+    fn script(mut self) -> Script {
+        let count = self.rng.u8(1..4);
+        let join = |_| (0..self.rng.u8(1..4)).map(|_| self.branch()).collect();
+        let joins = (0..count).map(join).collect();
+        let ending = match (self.rng.u8(..4), self.successor()) {
+            (0, _) => Ending::Fail,
+            (1 | 2, Some(next)) => Ending::Continue(next),
+            _ => Ending::Succeed,
+        };
+        Script { joins, ending }
+    }
+
+    fn successor(&mut self) -> Option<Act> {
+        Some(Act::Script(self.rng.u32(..1 << 24) * DEPTHS + self.depth.checked_sub(1)?))
+    }
+
+    fn branch(&mut self) -> Branch {
+        let mut steps = Vec::new();
+        for _ in 0..self.rng.u8(1..4) {
+            self.names += 1;
+            let name = self.names.to_string();
+            let (op, next) = match self.rng.u8(..24) {
+                0 => (Op::Flaky, None),
+                1 => (Op::Mistake, None),
+                2..=4 => (Op::Declined, Some(Op::Work(1))),
+                5..=7 => (Op::Sleep(self.rng.u64(1..300)), None),
+                8..=11 => (Op::Receive { is_required: false }, None),
+                12 => (Op::Compensate(Act::Succeed), Some(Op::Mistake)),
+                13 | 14 => (Op::Compensate(Act::Succeed), None),
+                15..=17 => {
+                    let child =
+                        self.successor().filter(|_| self.rng.bool()).unwrap_or(Act::Succeed);
+                    (
+                        Op::Start(vec![child]),
+                        (self.rng.u8(..4) > 0).then(|| Op::Await(name.clone())),
+                    )
+                }
+                _ => (Op::Work(self.rng.u64(..20)), None),
+            };
+            steps.push((name.clone(), op));
+            steps.extend(next.map(|op| (format!("after {name}"), op)));
+        }
+        steps
+    }
+}

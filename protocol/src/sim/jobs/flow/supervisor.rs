@@ -1,0 +1,123 @@
+//! Loads a simulated flow, polls its handler until that returns, is suspended or is stopped, and ends
+//! the attempt.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use super::attempt::{Action, Attempt, until};
+use super::script::Script;
+use super::steps::handle;
+use crate::flow::{Idle, Next, Origin, Sight, Stay, Stop};
+use crate::job::{AttemptEnd, Disposition, RetryPolicy};
+use crate::jobs::executor::Input;
+use crate::sim::jobs::messages::{Call, Reply};
+use crate::store::runs::{Continue, Continued, ReadFlow};
+
+pub(super) async fn run(attempt: Rc<Attempt>, script: Script, policy: RetryPolicy) -> AttemptEnd {
+    if attempt.job.has_steps {
+        let read = attempt
+            .send(|nth| Call::ReadFlow(attempt.serial, nth, ReadFlow { job: attempt.job.spec.id }));
+        let Ok(Reply::Flow(stored)) = attempt.reply(read).await else { return store_failure() };
+        attempt.load(stored);
+    }
+    let end = supervise(&attempt, &script).await;
+    attempt.is_concluding.set(true);
+    attempt.all_replies().await;
+    let stop = attempt.journal().stopped().cloned();
+    let end = match (end, stop) {
+        (_, Some(stop @ Stop::Fault(..))) => failed(&attempt, stop.end(), policy),
+        (end @ AttemptEnd::Succeeded(_), _) => return end,
+        (AttemptEnd::Continued, Some(Stop::Continue(arguments))) => {
+            let request =
+                Continue { claim: attempt.job.claim(), run: attempt.journal().run, arguments };
+            match attempt
+                .reply(attempt.send(|nth| Call::Continue(attempt.serial, nth, request)))
+                .await
+            {
+                Ok(Reply::Continued(Continued::Done)) => return AttemptEnd::Continued,
+                Ok(Reply::Continued(Continued::Cancelled)) => AttemptEnd::Cancelled,
+                _ => store_failure(),
+            }
+        }
+        (end @ (AttemptEnd::Snoozed { .. } | AttemptEnd::Cancelled), _) => end,
+        (end, _) => failed(&attempt, end, policy),
+    };
+    attempt.store_notes().await;
+    end
+}
+
+fn store_failure() -> AttemptEnd {
+    AttemptEnd::NotStarted { error: "the store failed".into(), delay: Duration::from_millis(100) }
+}
+
+fn failed(attempt: &Attempt, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
+    let mut journal = attempt.journal();
+    let blame = journal.blame(&end, Origin::Unknown, "");
+    match journal.disposition(&attempt.job, policy, &end) {
+        Disposition::Dead(error) if journal.give_up(blame) => AttemptEnd::Halted(error),
+        _ => end,
+    }
+}
+
+async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
+    let mut handler = pin!(handle(attempt, script));
+    loop {
+        let settled = poll_fn(|task| {
+            loop {
+                if let Poll::Ready(end) = handler.as_mut().poll(task) {
+                    return Poll::Ready(Some(end));
+                }
+                let next = attempt.journal().branches.advance();
+                match next {
+                    Next::Busy if !rouse(attempt, true) => return Poll::Pending,
+                    Next::Busy | Next::Release(_) => {}
+                    Next::Stop => return Poll::Ready(attempt.journal().stopped().map(Stop::end)),
+                    Next::Idle => return Poll::Ready(None),
+                }
+            }
+        });
+        if let Some(end) = settled.await {
+            return end;
+        }
+        let is_stopping = attempt.is_cancelled.get();
+        let idle = Idle {
+            sight: Sight::Clear,
+            limit: None,
+            is_stopping,
+            has_hints: attempt.has_hints.get(),
+        };
+        let stay = attempt.journal().branches.stay(attempt.now(), idle);
+        match stay {
+            Some(stay) if linger(attempt, stay).await => {}
+            _ => return attempt.journal().branches.suspend(attempt.now(), attempt.now(), idle).0,
+        }
+    }
+}
+
+/// Returns `true` if a sleep or a wait goes on, and otherwise sets the timer for the next one.
+fn rouse(attempt: &Attempt, polls: bool) -> bool {
+    let branches = &mut attempt.journal().branches;
+    let roused = branches.rouse(attempt.now(), polls);
+    branches.rest(attempt.now(), polls).into_iter().for_each(|rest| attempt.wake_in(rest));
+    !roused.is_empty()
+}
+
+/// Waits for an event, if possible without a slot. Returns `true` if the handler can be polled.
+async fn linger(attempt: &Attempt, stay: Stay) -> bool {
+    let (serial, event) =
+        (attempt.serial, attempt.within(stay.patience, || rouse(attempt, stay.polls)));
+    if let Some(limit) = stay.slot_patience {
+        attempt.act(Action::Executor(Input::Rest { serial }));
+        if until(|| attempt.slot.take()).await {
+            if !event.await {
+                return false;
+            }
+            attempt.act(Action::Executor(Input::Resume { serial }));
+            return attempt.within(limit, || attempt.slot.take() == Some(true)).await;
+        }
+    }
+    stay.may_keep_slot && event.await
+}

@@ -1,0 +1,72 @@
+//! The checks that depend on a job's ancestors, which only the store knows.
+
+use meshwork_protocol::flow::{Fault, Stop};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{AttemptEnd, JobSpec};
+use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::store::kin::{Kin, ReadKin, blocked_key};
+use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
+
+use super::running::Running;
+use super::store::{StepStore, ask};
+use crate::handler::not_begun::not_begun;
+use crate::handler::{JobContext, JobError};
+
+async fn read(cx: &JobContext, job: JobId) -> StoreResult<Kin> {
+    match cx.0.extensions.get::<StepStore>().as_deref() {
+        Some(StepStore::Node(store)) => ask(&store.kin, ReadKin { job }).await,
+        _ => Ok(Kin::default()),
+    }
+}
+
+/// Returns why `step` cannot register `undo`, if that could deadlock an ancestor.
+pub(super) async fn check_compensation(
+    step: &Running<'_>,
+    undo: &JobSpec,
+) -> Result<Option<String>, JobError> {
+    let (own, name) = (&step.cx.0.job.spec, step.name);
+    let is_own = (&undo.tenant, &undo.terms.serial) == (&own.tenant, &own.terms.serial);
+    let Some(key) = undo.terms.serial.as_deref().filter(|_| !is_own) else { return Ok(None) };
+    let (mut line, mut next) = (Vec::new(), Some(own.id));
+    while let Some(job) = next.filter(|_| line.len() <= CHECKED_ANCESTORS_MAX) {
+        let kin = match read(step.cx, job).await {
+            Ok(kin) => kin,
+            Err(error) => {
+                let error = format!("failed to check the compensation of `{name}`: {error}");
+                return step.fault(Fault::Store, error).await;
+            }
+        };
+        next = kin.parent;
+        line.push(kin);
+    }
+    Ok(blocked_key(&line, undo.tenant.as_str(), key).map(|blocked| {
+        format!(
+            "the compensation of `{name}` would wait for the ancestor with its \
+             serial key {key:?} and block the key {blocked:?} meanwhile, which can deadlock; use \
+             another key, or register it in that ancestor"
+        )
+    }))
+}
+
+/// Fails a child whose result JSON changes. A job without a parent succeeds all the same.
+pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
+    let (AttemptEnd::Succeeded(_), Some(problem)) = (&end, cx.0.steps.lossy_result.get()) else {
+        return end;
+    };
+    match Box::pin(read(cx, cx.id())).await {
+        Ok(Kin { parent: None, .. }) => end,
+        Ok(_) => {
+            let error = format!(
+                "the job's result would change on its way to the parent: {problem}; return a value \
+                 that JSON can represent"
+            );
+            if let Some(mut flow) = cx.0.steps.get() {
+                flow.journal.stop(Stop::Fault(Fault::Mistake, error.clone()));
+            }
+            AttemptEnd::Permanent(error)
+        }
+        // The job cannot run again, and its success must not be lost.
+        Err(_) if cx.0.job.spec.terms.at_most_once => end,
+        Err(error) => not_begun(false, format!("failed to check the job's result: {error}")),
+    }
+}
