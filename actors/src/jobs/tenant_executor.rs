@@ -127,14 +127,7 @@ impl TenantExecutor {
         let handlers = setup.handlers.iter();
         let policies = handlers.map(|(name, runner)| (name.clone(), runner.retry_policy()));
         let (slots, shards) = (setup.slots, recipients.shards.len());
-        let rules =
-            setup.handlers.iter().filter_map(|(name, it)| Some((name.clone(), it.chunk_rule()?)));
-        let config = ExecutorConfig {
-            slots,
-            shards,
-            policies: policies.collect(),
-            chunk_rules: rules.collect(),
-        };
+        let config = ExecutorConfig { slots, shards, policies: policies.collect() };
         let begins = recipients.shards.iter().map(|_| Vec::new());
         Self {
             driver: Driver::new(Executor::new(config)),

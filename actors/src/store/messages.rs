@@ -14,11 +14,13 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
+use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::resume::ResumeFlow;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
@@ -136,6 +138,7 @@ store_handle! {
     save_step: SaveStep,
     steps: ReadSteps,
     flow: ReadFlow,
+    resume_flow: ResumeFlow,
     continue_flow: Continue,
     rewind: Rewind,
     read_turn: ReadTurn,
@@ -144,6 +147,7 @@ store_handle! {
     close_turns: CloseTurns,
     signal: PostSignal,
     mailbox: ReadMailbox,
+    kin: ReadKin,
     transfer: Transfer,
     retake: Retake,
     release: Release,

@@ -213,7 +213,9 @@ impl End {
             Step::CloseDeque => answer(step, it.close_deque.send(CloseDeque), Answer::Closed),
             // It comes with the claims.
             Step::Release => std::future::pending().boxed_local(),
-            Step::AwaitHandlers => and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local()),
+            Step::AwaitHandlers => {
+                and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local())
+            }
             Step::CancelHandlers => and_singletons(ask_all(&it.cancel, || CancelAll).boxed_local()),
             #[cfg(target_os = "linux")]
             Step::StopWorkers if let Some(workers) = &it.stop_workers => {

@@ -19,6 +19,7 @@ mod affinity;
 mod blocked;
 mod bulk;
 mod census;
+mod children;
 mod connect;
 mod database;
 mod ended;
@@ -26,6 +27,7 @@ mod exchange;
 mod history;
 mod insert;
 mod insert_batch;
+mod kin;
 mod leases;
 mod link;
 mod listings;
@@ -50,6 +52,7 @@ mod schema;
 mod server;
 mod session;
 mod signals;
+mod solo;
 mod step;
 mod task;
 mod transactions;
@@ -75,6 +78,7 @@ use meshwork_protocol::store::census::{
     ClaimCensus, ListLanes, ReadBasis, ReadCensus, SampleArrivals, SampleJobs, ScanJobs,
     WriteCensus,
 };
+use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
@@ -82,6 +86,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::resume::ResumeFlow;
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
@@ -270,7 +275,7 @@ macro_rules! posted {
 }
 
 // A read of steps uses the connection that started the job, so it cannot reach a lagging standby.
-posted!(ReadSteps, ReadFlow, SaveStep, Continue, ReadTurn, CommitTurn);
+posted!(ReadSteps, ReadFlow, ResumeFlow, SaveStep, Continue, ReadTurn, CommitTurn);
 
 macro_rules! tasks {
     ($($role:ident, $precedence:ident: $($request:ident),*;)*) => {
@@ -287,7 +292,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     // These follow the changes that the node sent before them.

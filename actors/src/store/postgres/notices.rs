@@ -45,16 +45,18 @@ impl Listener {
     }
 }
 
+/// Parses `JOB SOURCE`.
+pub(super) fn mail(text: &str) -> Option<Notice> {
+    let (job, source) = text.split_once(' ')?;
+    Some(Notice::Mail { job: job.parse().ok()?, source: Source(source.into()).digest() })
+}
+
 /// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, `OWNER mail JOB SOURCE`,
 /// or `AFFINITY message TENANT ADDRESS`.
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
-    if let Some(mail) = rest.strip_prefix("mail ") {
-        let (job, source) = mail.split_once(' ').filter(|_| affinity == me.as_str())?;
-        return Some(Notice::Mail {
-            job: job.parse().ok()?,
-            source: Source(source.into()).digest(),
-        });
+    if let Some(text) = rest.strip_prefix("mail ") {
+        return mail(text).filter(|_| affinity == me.as_str());
     }
     if let Some(actor) = rest.strip_prefix("message ") {
         let (tenant, address) = actor.split_once(' ').filter(|_| affinity == me.as_str())?;

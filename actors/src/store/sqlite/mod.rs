@@ -32,6 +32,7 @@ mod holds;
 mod hosting;
 mod inbox;
 mod jobs;
+mod kin;
 mod layout;
 mod leases;
 mod mailbox;

@@ -14,6 +14,7 @@ use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::affinity::{Claimed, Route};
+use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
     NextDue, Readopt, Reap, Register, Release, Renew, Retake, Retire, SaveStep, Saved, Start,
@@ -54,6 +55,8 @@ pub enum Message {
     ExecutorBatch(Vec<executor::Input>),
     /// To a handler.
     Handler(Serial, ToHandler),
+    /// To a running flow: the source with this digest may be ready.
+    Hint(JobId, u32),
     /// An audit on its way from the deque to the executor.
     AuditExecutor(Audit),
     /// To the keeper of leases.
@@ -75,6 +78,7 @@ impl Message {
             Self::Executor(_)
             | Self::ExecutorBatch(_)
             | Self::AuditExecutor(_)
+            | Self::Hint(..)
             | Self::Handler(..) => Part::Executor,
             Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
@@ -109,8 +113,32 @@ pub enum ToDeque {
 /// The store's response to a handler.
 #[derive(Clone, Debug)]
 pub enum ToHandler {
-    /// To its step at this position.
-    Saved(usize, StoreResult<Saved>),
+    /// To the request of a flow with this number.
+    Saved(usize, StoreResult<Reply>),
+}
+
+/// The store's response to a flow.
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// To the read of its steps.
+    Flow(StoredFlow),
+    /// To a step.
+    Saved(Saved),
+    /// To the end of its run.
+    Continued(Continued),
+}
+
+/// A step that a flow has begun, and not only replayed.
+#[derive(Clone, Debug)]
+pub struct StepBegan {
+    /// The flow.
+    pub job: JobId,
+    /// The number of its run.
+    pub run: u32,
+    /// The name of the step.
+    pub step: String,
+    /// The steps that the handler had passed before, in order, each with its result or handled failure.
+    pub history: Vec<(String, std::sync::Arc<str>)>,
 }
 
 /// A thief's request.
@@ -168,8 +196,12 @@ pub enum Call {
     Finish(Receipt, Finish),
     /// By the executor.
     Unstart(Serial, Unstart),
-    /// By a handler, for its step at this position.
+    /// By a flow, as its request with this number.
     Step(Serial, usize, SaveStep),
+    /// By a flow, as its request with this number.
+    ReadFlow(Serial, usize, ReadFlow),
+    /// By a flow, as its request with this number.
+    Continue(Serial, usize, Continue),
     /// By nobody who awaits the answer.
     Release(Release),
     /// By the deque.
@@ -214,9 +246,12 @@ impl Call {
             | Self::NextDue(_)
             | Self::Route(_) => Part::Deque,
             Self::Transfer(..) | Self::ReadBack(..) => Part::Stealer,
-            Self::Start(..) | Self::Finish(..) | Self::Unstart(..) | Self::Step(..) => {
-                Part::Executor
-            }
+            Self::Start(..)
+            | Self::Finish(..)
+            | Self::Unstart(..)
+            | Self::ReadFlow(..)
+            | Self::Continue(..)
+            | Self::Step(..) => Part::Executor,
             Self::Release(_) => Part::Outside,
             Self::Renew(..)
             | Self::Register(_)

@@ -27,6 +27,8 @@ pub enum Act {
     Crash,
     /// Registers compensations, waits for signals, and starts and awaits children.
     Flow,
+    /// Is a flow whose script is generated from this seed.
+    Script(u32),
 }
 
 impl Play {
@@ -41,6 +43,7 @@ impl Play {
                 Act::Block => 'b',
                 Act::Crash => 'c',
                 Act::Flow => 'w',
+                Act::Script(seed) => return format!("{seed}g"),
             };
             format!("{}{end}", takes.as_millis())
         };
@@ -61,6 +64,7 @@ impl Play {
             "b" => Act::Block,
             "c" => Act::Crash,
             "w" => Act::Flow,
+            "g" => return (Duration::ZERO, Act::Script(ms.parse().expect("a seed"))),
             _ => Act::Fail,
         };
         (Duration::from_millis(ms.parse().expect("milliseconds")), act)

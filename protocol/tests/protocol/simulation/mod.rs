@@ -3,6 +3,7 @@
 mod affinity;
 mod bad_nodes;
 mod chaos;
+mod chunks;
 mod common;
 mod debounce;
 mod deploys;
@@ -22,4 +23,3 @@ mod scenarios;
 mod schedules;
 mod steals;
 mod tenants;
-mod turns;
