@@ -14,7 +14,7 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use super::actor::{DurableContext, Handles};
 use super::codec::{erase, recover};
 use crate::handler::options::JobOptions;
-use crate::handler::{JobContext, arguments, end_of};
+use crate::handler::{JobContext, arguments, checked_end_of};
 
 pub(crate) struct MessageRunner<A, M>(
     pub(crate) JobOptions,
@@ -43,7 +43,8 @@ async fn handle<A: Handles<M>, M: Job>(attempt: Attempt) -> Result<AttemptEnd, A
     let (message, desk) = (arguments::<M>(&attempt)?, DESK.with(RefCell::take));
     let mut actor = recover::<A>(desk.state).expect("the host runs it with its actor");
     let mut cx = DurableContext::new(JobContext(attempt), desk.timers, desk.jobs);
-    let end = end_of::<M>(actor.handle(message, &mut cx).await);
+    let returned = actor.handle(message, &mut cx).await;
+    let end = checked_end_of::<M>(cx.job(), returned);
     let DurableContext { timers, jobs, signals, is_deleted, .. } = cx;
     DESK.with(|it| {
         it.replace(Desk { state: Some(erase(actor)), timers, jobs, signals, is_deleted })
