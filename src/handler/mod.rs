@@ -321,7 +321,7 @@ impl JobContext {
     /// Returns [`StoreError::Unusable`] if this is a test context that has no node.
     #[doc(alias = "dependencies")]
     pub fn prerequisites(&self) -> Result<Prerequisites, StoreError> {
-        Ok(Prerequisites::new(self.enqueuer()?.prerequisites.clone(), self.id()))
+        Ok(Prerequisites::new(self.placer()?.prerequisites.clone(), self.id()))
     }
 
     fn enqueuer(&self) -> Result<Arc<Enqueuer>, StoreError> {

@@ -71,6 +71,7 @@ where
     usize: ColumnIndex<DB::Row>,
     J: Jobs,
 {
+    crate::handler::effects::may_send().map_err(EnqueueError::Store)?;
     // By name, so that this crate enables none of sqlx's drivers.
     match DB::NAME {
         "SQLite" => {

@@ -25,16 +25,16 @@ mod reports;
 mod requests;
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
 use meshwork_protocol::durable::host::{Effect, Input, Response};
-use meshwork_protocol::durable::{Frame, Host, Reply, Task};
+use meshwork_protocol::durable::{Frame, Host, Reply, Task, shard_of};
 use meshwork_protocol::id::{HandlerName, NodeId};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::turns::StateKey;
 use meshwork_protocol::wire::parcel::Service;
 use tokio::sync::{oneshot, watch};
 
@@ -108,7 +108,6 @@ pub struct ActorHost {
     tasks: HashMap<u64, (AbortHandle, watch::Sender<bool>)>,
     alive: Alive,
     idle_waiters: Vec<oneshot::Sender<()>>,
-    hasher: RandomState,
     is_flush_sent: bool,
     // The messages of the current dispatch.
     turns: BTreeMap<usize, Vec<NewTurn>>,
@@ -129,7 +128,6 @@ impl ActorHost {
             tasks: HashMap::new(),
             alive: Alive::default(),
             idle_waiters: Vec::new(),
-            hasher: RandomState::new(),
             is_flush_sent: false,
             turns: BTreeMap::new(),
             payloads: BTreeMap::new(),
@@ -149,19 +147,18 @@ impl ActorHost {
         }
     }
 
-    /// Returns the shard for a hash, or the next one whose thread no handler blocks.
-    fn shard(&self, hash: u64) -> usize {
-        let (shards, now) = (&self.recipients.shards, self.driver.now());
-        let own = (hash % shards.len() as u64) as usize;
-        let mut all = (own..shards.len()).chain(0..own);
-        all.find(|at| shards[*at].polling.blocked_by(now).is_none()).unwrap_or(own)
+    /// Returns the actor whose handler blocks the thread of a shard.
+    fn blocker(&self, shard: usize) -> Option<&StateKey> {
+        let task = self.recipients.shards[shard].polling.blocked_by(self.driver.now())?;
+        self.driver.machine().actor_of(task.0)
     }
 
     fn run(&mut self, task: Task) {
         let ((abort, registration), (cancel, cancelled)) =
             (AbortHandle::new_pair(), watch::channel(false));
         self.tasks.insert(task.number, (abort, cancel));
-        let (shard, alive) = (self.shard(self.hasher.hash_one(&task.key)), self.alive.token());
+        let shard = shard_of(&task.key, self.recipients.shards.len(), |at| self.blocker(at));
+        let alive = self.alive.token();
         self.turns.entry(shard).or_default().push(NewTurn { task, cancelled, registration, alive });
     }
 }
@@ -193,7 +190,8 @@ impl Carrier for ActorHost {
                 self.tasks.remove(&task).into_iter().for_each(|(task, _)| task.abort());
             }
             Effect::Inspect { peer: to, question, actor, record } => {
-                let can_read = self.recipients.shards[self.shard(question)]
+                let free = (0..self.recipients.shards.len()).find(|at| self.blocker(*at).is_none());
+                let can_read = self.recipients.shards[free.unwrap_or(0)]
                     .inspect
                     .send(InspectRecord { actor, record });
                 let courier = self.recipients.courier.clone();

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fields::{self, Field, Shelf};
-use super::limits::SHELF_LIFE;
+use super::limits::{PROBED_FIELDS_MAX, SHELF_LIFE};
 use super::record::{Record, Timers};
 use crate::store::limits::STATE_BYTES_MAX;
 
@@ -45,6 +46,7 @@ struct Unknown {
     within: Box<RawValue>,
     /// Since when all of them have been on the shelf.
     since_ms: Option<u64>,
+    has_shelf: bool,
 }
 
 impl Decoded {
@@ -59,10 +61,7 @@ impl Decoded {
         if format > codec.format() {
             return Err(format!("its format {format} is newer than {}", codec.format()));
         }
-        // A shelved field may have come back with another type, or as the alias of a field that is set.
-        let restored = shelf.as_ref().map(|shelf| fields::restore(&stored, &shelf.fields));
-        let restored =
-            restored.and_then(|json| Some((codec.decode(format, json.get()).ok()?, json)));
+        let restored = shelf.as_ref().and_then(|it| restore(codec, format, &stored, &it.fields));
         let (state, within) = match restored {
             Some(restored) => restored,
             None => (codec.decode(format, stored.get())?, stored),
@@ -72,9 +71,11 @@ impl Decoded {
         if format == codec.format() {
             let recode = |json: &str| codec.encode(&*codec.decode(format, json).ok()?).ok();
             let fields = fields::unknown(&within, &decoded.json, &recode);
+            let has_shelf = shelf.is_some();
             let shelf = shelf.filter(|shelf| names(&fields).is_subset(&names(&shelf.fields)));
             let since_ms = shelf.map(|shelf| shelf.since_ms);
-            decoded.unknown = (!fields.is_empty()).then_some(Unknown { fields, within, since_ms });
+            decoded.unknown =
+                (!fields.is_empty()).then_some(Unknown { fields, within, since_ms, has_shelf });
         }
         Ok(decoded)
     }
@@ -98,9 +99,14 @@ impl Decoded {
         self.json.get().len().max(self.record.as_deref().map_or(0, str::len))
     }
 
-    /// Returns the names of the stored fields that the type ignores, if there are any.
-    pub fn unknown_fields(&self) -> Option<String> {
-        self.unknown.as_ref().map(|it| Vec::from_iter(names(&it.fields)).join(", "))
+    /// Returns a hash of the names of the stored fields that the type ignores, if there are any. It also
+    /// covers whether the last writer ignored some, because that node then does not fit either.
+    pub fn unknown_fields(&self) -> Option<u64> {
+        let Unknown { fields, has_shelf, .. } = self.unknown.as_ref()?;
+        Some(xxh3_64_with_seed(
+            Vec::from_iter(names(fields)).join(" ").as_bytes(),
+            u64::from(*has_shelf),
+        ))
     }
 
     /// Returns the actor after its handlers have returned `state`. It has the same record if they have
@@ -125,7 +131,7 @@ impl Decoded {
                 "has {bytes} bytes as JSON, at most {STATE_BYTES_MAX} are allowed; split the actor"
             ));
         }
-        let shelf = self.unknown.map(|Unknown { fields, within, since_ms }| Shelf {
+        let shelf = self.unknown.map(|Unknown { fields, within, since_ms, .. }| Shelf {
             since_ms: since_ms.unwrap_or(unix_ms),
             fields: fields::carry(&within, &fields, &json),
         });
@@ -141,9 +147,31 @@ impl Decoded {
             fields,
             within,
             since_ms: Some(since_ms),
+            has_shelf: true,
         });
         Ok(Self { timers, unknown, ..saved })
     }
+}
+
+/// Returns the state with the shelved fields that the type accepts, and its text. A field may have come
+/// back with another type, or as the alias of one that is set.
+fn restore(
+    codec: &dyn Codec,
+    format: u32,
+    stored: &RawValue,
+    shelved: &[Field],
+) -> Option<(Box<dyn Any>, Box<RawValue>)> {
+    let with = |state: &RawValue, fields: &[Field]| {
+        let json = fields::restore(state, fields);
+        Some((codec.decode(format, json.get()).ok()?, json))
+    };
+    let mut restored = with(stored, shelved);
+    let one_by_one = if restored.is_some() { 0 } else { PROBED_FIELDS_MAX };
+    for name in names(shelved).into_iter().take(one_by_one) {
+        let fields: Vec<_> = shelved.iter().filter(|it| it.name == name).cloned().collect();
+        restored = with(restored.as_ref().map_or(stored, |it| &*it.1), &fields).or(restored);
+    }
+    restored
 }
 
 fn names(fields: &[Field]) -> BTreeSet<&str> {

@@ -160,6 +160,12 @@ impl<'a> Json<'a> {
         })
     }
 
+    /// Returns `true` if both are objects, and their field `id` shows that they are different things.
+    fn is_replaced_by(&self, other: &Json<'_>) -> bool {
+        let (Self::Object(ours), Json::Object(theirs)) = (self, other) else { return false };
+        ours.get("id").zip(theirs.get("id")).is_some_and(|(it, other)| !it.1.is_within(&other.1))
+    }
+
     /// Adds `fields` to `moved`, with the paths that their objects have in `new`, unless those are gone.
     fn follow(
         &self,
@@ -182,6 +188,7 @@ impl<'a> Json<'a> {
                 (Self::Object(old), Json::Object(new), Some(name)) => old
                     .get(name)
                     .zip(new.get(name))
+                    .filter(|(old, new)| !old.1.is_replaced_by(&new.1))
                     .map(|(old, new)| (name.clone(), &old.1, &new.1)),
                 (Self::Array(old), Json::Array(new), Some(at)) => {
                     at.parse().ok().and_then(|at: usize| {
@@ -206,8 +213,13 @@ fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
     for is_exact in [true, false] {
         let mut next = 0;
         for (item, place) in old.iter().zip(&mut places).filter(|(_, place)| place.is_none()) {
-            let is_match =
-                |other| if is_exact { item.is_within(other) } else { item.begins_like(other) };
+            let is_match = |other| {
+                if is_exact {
+                    item.is_within(other)
+                } else {
+                    item.begins_like(other) && !item.is_replaced_by(other)
+                }
+            };
             *place =
                 (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && is_match(&new[*at]));
             if let Some(at) = *place {

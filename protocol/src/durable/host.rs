@@ -187,6 +187,11 @@ impl Host {
         self.busy.is_empty() && self.relayed.is_empty() && self.storing.is_empty()
     }
 
+    /// Returns the actor of a running task.
+    pub fn actor_of(&self, task: u64) -> Option<&StateKey> {
+        self.tasks.get(&task)
+    }
+
     /// Returns the claims that the host holds on messages.
     pub fn claims(&self) -> impl Iterator<Item = Claim> {
         self.busy.values().flat_map(|actor| actor.claims())

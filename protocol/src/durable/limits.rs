@@ -56,6 +56,9 @@ pub const VERDICTS_MAX: usize = 4_096;
 /// The maximum number of peers that are asked whether they can read a state.
 pub const READERS_ASKED_MAX: usize = 64;
 
+/// How long an actor waits for peers that do not answer. It outlasts a lost connection.
+pub const READERS_PATIENCE: Duration = Duration::from_secs(3);
+
 /// How long their answers count, unless the membership changes.
 pub const READERS_KEPT: Duration = Duration::from_secs(10);
 

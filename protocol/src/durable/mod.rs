@@ -18,6 +18,7 @@ mod readers;
 mod record;
 pub mod roster;
 mod seats;
+mod shards;
 pub mod singleton;
 mod turn;
 
@@ -26,6 +27,7 @@ pub use decoded::{Codec, Decoded};
 pub use frame::{Frame, Reply};
 pub use host::{Host, HostConfig};
 pub use record::{Record, Timer, Timers, UNREADABLE, address, message_of_timer, type_of};
+pub use shards::shard_of;
 pub use singleton::Holder;
 pub use turn::{Action, Desk, Failure, Outcome, Ran, Task, Turn};
 

@@ -1,17 +1,22 @@
 //! Remembers which peers can read the states that this node cannot, or not in full.
 //!
 //! During a deployment most states have the same misfit, so one question to each peer settles them all.
+//! A peer that does not answer is asked again for a while, because it may be the only one that fits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::limits::{CALL_PATIENCE, READERS_KEPT, VERDICTS_MAX};
+use super::limits::{PEER_PAUSE, READERS_KEPT, READERS_PATIENCE, VERDICTS_MAX};
 use crate::id::NodeId;
 use crate::store::turns::StateKey;
 use crate::time::Instant;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inquiry {
-    asked_at: Instant,
+    /// When silence begins to count as a no.
+    deadline: Instant,
+    /// When the silent peers are asked again, and when all are.
+    repeat_at: Instant,
+    expires_at: Instant,
     unanswered: BTreeSet<NodeId>,
     readers: BTreeSet<NodeId>,
     waiting: Vec<StateKey>,
@@ -19,9 +24,7 @@ struct Inquiry {
 
 impl Inquiry {
     fn is_settled(&self, now: Instant) -> bool {
-        !self.readers.is_empty()
-            || self.unanswered.is_empty()
-            || now >= self.asked_at + CALL_PATIENCE
+        !self.readers.is_empty() || self.unanswered.is_empty() || now >= self.deadline
     }
 }
 
@@ -32,28 +35,36 @@ pub(super) struct Readers(BTreeMap<u64, Inquiry>);
 impl Readers {
     /// Returns the peers that have answered a question with yes, unless it is open or has to be asked.
     pub(super) fn of(&self, now: Instant, question: u64) -> Option<&BTreeSet<NodeId>> {
-        let is_valid = |it: &&Inquiry| it.is_settled(now) && now < it.asked_at + READERS_KEPT;
+        let is_valid = |it: &&Inquiry| it.is_settled(now) && now < it.expires_at;
         self.0.get(&question).filter(is_valid).map(|it| &it.readers)
     }
 
-    /// Lets an actor wait for the answer. Returns `true` if the question has to be sent to `peers`.
+    /// Lets an actor wait for the answer. Returns those of `peers` to which the question has to be sent.
     pub(super) fn ask(
         &mut self,
         now: Instant,
         question: u64,
         key: &StateKey,
-        peers: &[NodeId],
-    ) -> bool {
-        let is_full = self.0.len() >= VERDICTS_MAX;
-        self.0.retain(|_, it| {
-            !it.waiting.is_empty() || !(is_full || now >= it.asked_at + READERS_KEPT)
-        });
-        let is_new = !self.0.contains_key(&question);
-        let unanswered = peers.iter().cloned().collect();
-        let new =
-            Inquiry { asked_at: now, unanswered, readers: BTreeSet::new(), waiting: Vec::new() };
-        self.0.entry(question).or_insert(new).waiting.push(key.clone());
-        is_new
+        peers: Vec<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        if self.0.len() >= VERDICTS_MAX {
+            self.0.retain(|_, it| !it.waiting.is_empty());
+        }
+        let deadline = now + READERS_PATIENCE;
+        let inquiry = self.0.entry(question).or_insert(Inquiry { deadline, ..Inquiry::default() });
+        inquiry.waiting.push(key.clone());
+        if now >= inquiry.expires_at {
+            // A peer that can never be reached delays only the first round.
+            if !std::mem::take(&mut inquiry.readers).is_empty() {
+                inquiry.deadline = deadline;
+            }
+            (inquiry.unanswered, inquiry.expires_at) =
+                (BTreeSet::from_iter(peers), now + READERS_KEPT);
+        } else if now < inquiry.repeat_at {
+            return BTreeSet::new();
+        }
+        inquiry.repeat_at = now + PEER_PAUSE;
+        inquiry.unanswered.clone()
     }
 
     pub(super) fn answered(&mut self, question: u64, peer: NodeId, can_read: bool) {
@@ -65,22 +76,54 @@ impl Readers {
         }
     }
 
-    /// Stops waiting for a peer that cannot be reached.
-    pub(super) fn lost(&mut self, peer: &NodeId) {
-        self.0.values_mut().for_each(|it| _ = it.unanswered.remove(peer));
+    /// Takes back the yes of a peer that has lost or refused a frame, so that it is asked again.
+    pub(super) fn doubt(&mut self, now: Instant, peer: &NodeId) {
+        for inquiry in self.0.values_mut() {
+            if inquiry.readers.remove(peer) {
+                inquiry.unanswered.insert(peer.clone());
+                inquiry.deadline = now + READERS_PATIENCE;
+            }
+        }
     }
 
-    /// Returns the actors whose question is settled.
+    /// Returns the actors whose question is settled, or has to be sent again.
     pub(super) fn take_settled(&mut self, now: Instant) -> Vec<StateKey> {
-        self.0
-            .values_mut()
-            .filter(|it| it.is_settled(now))
-            .flat_map(|it| it.waiting.drain(..))
-            .collect()
+        let due = self.0.values_mut().filter(|it| it.is_settled(now) || now >= it.repeat_at);
+        due.flat_map(|it| it.waiting.drain(..)).collect()
     }
 
     /// Forgets all answers, because peers may have restarted with other code. Returns the waiting actors.
     pub(super) fn clear(&mut self) -> Vec<StateKey> {
         std::mem::take(&mut self.0).into_values().flat_map(|it| it.waiting).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Tenant;
+    use crate::jobs::deque::fixtures::{at_ms, node};
+
+    #[test]
+    fn silent_peer_is_asked_again_before_it_counts_as_unfit() {
+        let key = StateKey { tenant: Tenant::default_tenant(), key: "a/b".into() };
+        let ask =
+            |it: &mut Readers, ms| it.ask(at_ms(ms), 1, &key, vec![node("new"), node("old")]).len();
+        let count = |it: &Readers, ms| it.of(at_ms(ms), 1).map(BTreeSet::len);
+        let mut it = Readers::default();
+        assert_eq!([ask(&mut it, 0), ask(&mut it, 1)], [2, 0]);
+        it.answered(1, node("old"), false);
+        assert_eq!(
+            (it.take_settled(at_ms(1_000)).len(), count(&it, 1_000), ask(&mut it, 1_000)),
+            (2, None, 1)
+        );
+        it.answered(1, node("new"), true);
+        assert_eq!(count(&it, 5_000), Some(1));
+        it.doubt(at_ms(5_000), &node("new"));
+        assert_eq!(
+            [count(&it, 7_999), count(&it, 8_000), count(&it, 10_000)],
+            [None, Some(0), None]
+        );
+        assert_eq!((ask(&mut it, 10_000), count(&it, 10_000)), (2, Some(0)));
     }
 }

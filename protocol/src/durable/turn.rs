@@ -140,7 +140,7 @@ impl Turn {
                 return Action::End(Ran::Unfit { symptom, error: Some(error) }, None);
             }
         };
-        let symptom = actor.unknown_fields().map(|names| xxh3_64(names.as_bytes()));
+        let symptom = actor.unknown_fields();
         if let Some(symptom) = symptom.filter(|_| symptom != task.tolerates) {
             return Action::End(Ran::Unfit { symptom, error: None }, Some(actor));
         }

@@ -130,3 +130,25 @@ fn nested_fields_follow_their_items_through_any_change() {
         }
     }
 }
+
+#[test]
+fn field_does_not_move_to_an_object_with_another_id() {
+    let record = stored(r#"{"a":{"id":1,"count":0,"points":3},"b":{"id":2,"count":0,"points":4}}"#);
+    let record =
+        change(record, 0, |it: &mut BTreeMap<char, Old>| it.values_mut().for_each(|it| it.id = 2));
+    let expected = r#"{"a":{"id":2,"count":0,"points":0},"b":{"id":2,"count":0,"points":4}}"#;
+    assert_eq!(read::<BTreeMap<char, New>>(&record), expected);
+}
+
+#[test]
+fn field_that_no_longer_decodes_costs_no_other_field() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Third {
+        email: String,
+        points: bool,
+    }
+    let record = stored(r#"{"id":1,"count":0,"email":"a@b","points":3}"#);
+    let record = change(record, 0, |it: &mut Old| it.count = 1);
+    assert_eq!(read::<Third>(&record), r#"{"email":"a@b","points":false}"#);
+}

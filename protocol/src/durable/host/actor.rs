@@ -37,6 +37,8 @@ pub(super) struct Known {
     pub(super) alone: usize,
     /// The symptom of the state's unknown fields.
     pub(super) symptom: Option<u64>,
+    /// The last stored message that was left to a peer because of that.
+    pub(super) passed: Option<JobId>,
 }
 
 /// How sure it is that the store has something for the actor.

@@ -50,6 +50,7 @@ impl Host {
             }
             Frame::Reply(number, reply) => match (self.relayed.remove(&number), reply) {
                 (Some((node, call)), Reply::Declined) => {
+                    self.readers.doubt(self.now, &node);
                     self.unlinked.insert(node, self.now + PEER_PAUSE);
                     self.take_back(call);
                 }
@@ -173,7 +174,7 @@ impl Host {
         }
         let calls: Vec<_> = self.relayed.extract_if(.., |_, (to, _)| to == node).collect();
         calls.into_iter().for_each(|(_, (_, call))| self.take_back(call));
-        self.readers.lost(node);
+        self.readers.doubt(self.now, node);
         self.resume_settled();
     }
 

@@ -23,7 +23,11 @@ use crate::store::limits::UNREADABLE_STATE_DELAY;
 use crate::store::turns::StateKey;
 
 /// Only peers that can run the message are asked, so its handler and queue are part of the question.
-fn question(symptom: u64, job: &JobSpec) -> u64 {
+///
+/// A peer that has returned a message was judged by another state, so that question is about this one.
+fn question(Actor { known, .. }: &Actor, symptom: u64, job: &JobSpec) -> u64 {
+    let is_returned = known.passed == Some(job.id);
+    let symptom = symptom ^ if is_returned { known.state.version.cast_unsigned() } else { 0 };
     let kind = format!("{} {}", job.handler, queue_name(job.terms.queue.as_ref()));
     xxh3_64_with_seed(kind.as_bytes(), symptom)
 }
@@ -33,26 +37,26 @@ impl Host {
     /// peers have not been asked.
     pub(super) fn reader(
         &self,
-        key: &StateKey,
+        actor: &Actor,
         symptom: u64,
         job: &JobSpec,
     ) -> Option<Option<NodeId>> {
         if self.peers_for(job).next().is_none() {
             return Some(None);
         }
-        let readers = self.readers.of(self.now, question(symptom, job))?;
-        let is_able = |node: &NodeId| readers.contains(node) && self.is_linked(node);
-        Some(self.mesh.router.ring().owner_among(&key.key, is_able).cloned())
+        let readers = self.readers.of(self.now, question(actor, symptom, job))?;
+        let is_able = |node: &NodeId| readers.contains(node);
+        Some(self.mesh.router.ring().owner_among(&actor.key.key, is_able).cloned())
     }
 
     fn peers_for(&self, job: &JobSpec) -> impl Iterator<Item = &NodeId> {
-        self.mesh.router.peers().serving(HandlerQueue::of(job)).filter(|node| self.is_linked(node))
+        self.mesh.router.peers().serving(HandlerQueue::of(job))
     }
 
     pub(super) fn misfit(&mut self, actor: &mut Actor, symptom: u64, error: Option<String>) {
         let (job, address) = (actor.cast.messages[0].spec.clone(), actor.key.key.clone());
         actor.known.symptom = Some(symptom);
-        let Some(reader) = self.reader(&actor.key, symptom, &job) else {
+        let Some(reader) = self.reader(actor, symptom, &job) else {
             return self.ask_peers(actor, symptom, &job);
         };
         match (reader, error, actor.leader.is_some()) {
@@ -67,6 +71,7 @@ impl Host {
             (Some(reader), _, true) => {
                 let error =
                     format!("left to node {reader}, whose code fits the state of `{address}`");
+                actor.known.passed = Some(job.id);
                 self.pass_calls(actor, &reader);
                 self.finish(
                     actor,
@@ -97,12 +102,11 @@ impl Host {
         self.rng.shuffle(&mut peers);
         peers.truncate(READERS_ASKED_MAX);
         let (question, record) =
-            (question(symptom, job), actor.known.state.record.clone().unwrap_or_default());
+            (question(actor, symptom, job), actor.known.state.record.clone().unwrap_or_default());
         actor.phase = Phase::Asking;
-        if self.readers.ask(self.now, question, &actor.key, &peers) {
-            let frame = Frame::Inspect { question, actor: actor.kind.clone(), record };
-            self.effects.extend(peers.into_iter().map(|peer| Effect::Send(peer, frame.clone())));
-        }
+        let peers = self.readers.ask(self.now, question, &actor.key, peers);
+        let frame = Frame::Inspect { question, actor: actor.kind.clone(), record };
+        self.effects.extend(peers.into_iter().map(|peer| Effect::Send(peer, frame.clone())));
     }
 
     pub(super) fn resume_settled(&mut self) {

@@ -12,6 +12,7 @@ use super::effect::{Effect, Event, Request};
 use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
 use crate::durable::turn::{Ran, Task};
 use crate::job::{AttemptEnd, Claim, ClaimedJob, JobSpec};
+use crate::jobs::nudge::Nudge;
 use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
 use crate::store::actors::{Next, OpenTurn, Opened};
 use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
@@ -191,6 +192,8 @@ impl Host {
             Next::Blocked => {
                 self.end_turn(actor);
                 self.store_mailbox(actor);
+                // An ordinary job can have the same serial key.
+                self.effects.push_back(Effect::Nudge(self.owner.node.clone(), Nudge::WAKE));
                 return self.leave_to_claims();
             }
         }
@@ -307,9 +310,7 @@ impl Host {
             record: known.state.record.clone(),
             timers: known.timers.clone(),
             messages: actor.cast.messages.clone(),
-            tolerates: known
-                .symptom
-                .filter(|it| self.reader(&actor.key, *it, &first) == Some(None)),
+            tolerates: known.symptom.filter(|it| self.reader(actor, *it, &first) == Some(None)),
         };
         actor.phase = Phase::Running(task.number);
         self.tasks.insert(task.number, actor.key.clone());
