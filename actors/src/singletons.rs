@@ -1,7 +1,7 @@
 //! `SingletonRouter` runs this node's singletons, and carries calls to them on any node.
 //!
 //! It owns this node's unanswered calls, and a [`Host`] task for each singleton.
-//! It receives [`CallSingleton`] from callers, and [`Parcels`] and
+//! It receives [`CallSingleton`] from callers, and [`Parcels`], [`Unsent`] and
 //! [`LinkLost`] from the courier. It sends [`Dispatch`] to the courier, reads the singletons' records, and
 //! passes requests to their hosts on this node. If it dies, the node stops.
 
@@ -33,7 +33,7 @@ use crate::runtime::fair::FairContext;
 use crate::singletons::host::Host;
 use crate::singletons::messages::{AwaitSingletons, CallSingleton, Caller, Incoming};
 use crate::store::messages::{AskStore, Call};
-use crate::transport::messages::{Dispatch, LinkLost, Parcels};
+use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCause};
 
 /// What the router is built with.
 pub struct Setup {
@@ -166,6 +166,30 @@ impl Handler<Parcels> for SingletonRouter {
             match Payload::decode(&bytes) {
                 Ok(payload) => self.receive(from.clone(), payload, ctx),
                 Err(error) => tracing::debug!(%from, %error, "dropped a payload for singletons"),
+            }
+        }
+    }
+}
+
+impl Handler<Unsent> for SingletonRouter {
+    type Result = ();
+
+    fn handle(&mut self, Unsent { to, cause, payloads }: Unsent, ctx: &mut Self::Context) {
+        for bytes in payloads {
+            match (Payload::decode(&bytes), cause) {
+                (Ok(Payload::Request(id, _)), UnsentCause::Unreachable) => {
+                    self.input(Input::Unreachable(to.clone(), id), ctx);
+                }
+                (Ok(Payload::Request(id, _)), UnsentCause::Full) => {
+                    self.input(Input::Replied(to.clone(), id, Reply::Overloaded), ctx);
+                }
+                (Ok(Payload::Reply(id, Reply::Handled(_))), UnsentCause::Full) => {
+                    let reason = "the connection has no room for it; make fewer calls at once";
+                    let reply = Reply::InvalidReply(reason.into());
+                    self.send(to.clone(), Payload::Reply(id, reply), ctx);
+                }
+                // The caller gets `LinkLost` from its own courier, or times out.
+                _ => {}
             }
         }
     }

@@ -4,9 +4,9 @@ use actix::prelude::*;
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::runtime::start::Unstarted;
 use meshwork_actors::transport::channel::Endpoint;
-use meshwork_actors::transport::courier::services::Services;
+use meshwork_actors::transport::courier::services::{ServiceRecipients, Services};
 use meshwork_actors::transport::courier::{Courier, Setup};
-use meshwork_actors::transport::messages::{LinkLost, Parcels};
+use meshwork_actors::transport::messages::{LinkLost, Parcels, Unsent};
 use meshwork_protocol::wire::parcel::Service;
 
 use crate::wiring::record::Wiring;
@@ -30,16 +30,21 @@ pub(super) fn connect(
         table: w.reads(COURIER, &shared.table),
         connector: shared.connector.clone(),
     };
+    let unsent: Recipient<Unsent> = w.recipient(COURIER, &to.singletons);
     let services = [
-        (Service::Actors, service(w, &to.durable.host)),
-        (Service::Singletons, service(w, &to.singletons)),
+        (Service::Actors, service(w, &to.durable.host, None)),
+        (Service::Singletons, service(w, &to.singletons, Some(unsent))),
     ];
     move |_| Courier::new(setup, Services(services.into()))
 }
 
-fn service<A>(w: &mut Wiring, actor: &Unstarted<A>) -> (Recipient<Parcels>, Recipient<LinkLost>)
+fn service<A>(
+    w: &mut Wiring,
+    actor: &Unstarted<A>,
+    unsent: Option<Recipient<Unsent>>,
+) -> ServiceRecipients
 where
     A: Actor<Context = FairContext<A>> + Handler<Parcels> + Handler<LinkLost>,
 {
-    (w.recipient(COURIER, actor), w.recipient(COURIER, actor))
+    (w.recipient(COURIER, actor), w.recipient(COURIER, actor), unsent)
 }

@@ -29,11 +29,23 @@ impl Feed {
     }
 }
 
+async fn use_up_every_budget() {
+    loop {
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
 impl Actor for Feed {
     type Context = Context<Self>;
 
-    fn started(&mut self, _: &mut Self::Context) {
+    fn started(&mut self, ctx: &mut Self::Context) {
         self.pass("started");
+        if self.has("busy") {
+            ctx.spawn(actix::fut::wrap_future::<_, Self>(use_up_every_budget()));
+        }
+        if self.has("stuck") {
+            ctx.wait(actix::fut::wrap_future::<_, Self>(std::future::pending::<()>()));
+        }
     }
 
     fn stopping(&mut self, ctx: &mut Self::Context) -> Running {
@@ -139,6 +151,47 @@ async fn any_node_gets_the_reply_or_the_reason() {
         mesh.shutdown(HOUR).await;
         assert_eq!(echo(mesh, "").await, Err(SingletonError::Stopped));
     }
+}
+
+#[actix::test]
+async fn busy_singleton_gets_its_calls_and_the_drain() {
+    let log = Log::default();
+    log.add("busy");
+    let mesh = node("a", &log).start().await.unwrap();
+    assert_eq!(echo(&mesh, "").await.as_deref(), Ok("a"));
+    assert!(mesh.shutdown(Duration::from_secs(60)).await.finished);
+    assert_eq!(log.count("stopped"), 1);
+}
+
+#[actix::test]
+async fn calls_that_time_out_still_fill_a_stuck_singleton() {
+    let log = Log::default();
+    log.add("stuck");
+    let mesh = node("a", &log).start().await.unwrap();
+    let limit = Duration::from_millis(100);
+    eventually("it refuses calls", async || {
+        let calls =
+            (0..256).map(|_| mesh.call_singleton_within("feed", Echo(String::new()), limit));
+        join_all(calls).await.contains(&Err(SingletonError::Overloaded))
+    })
+    .await;
+    mesh.shutdown(Duration::ZERO).await;
+}
+
+#[actix::test]
+async fn full_connection_fails_only_the_calls_that_do_not_fit() {
+    let (log, text) = (Log::default(), "x".repeat(1_000_000));
+    let [a, b] = pair(&log, Mesh::builder("b").slots(0)).await;
+    let mut handled = 0;
+    for reply in join_all((0..40).map(|_| echo(&b, &text))).await {
+        match reply {
+            Ok(_) | Err(SingletonError::InvalidReply(_)) => handled += 1,
+            Err(error) => assert_eq!(error, SingletonError::Overloaded),
+        }
+    }
+    assert_eq!(log.count("handle"), handled);
+    assert!(handled >= 32, "{handled}");
+    tokio::join!(a.shutdown(HOUR), b.shutdown(HOUR));
 }
 
 #[actix::test]

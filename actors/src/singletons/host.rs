@@ -22,6 +22,7 @@ use meshwork_protocol::store::LeaseOf;
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
+use tokio::task::coop::{consume_budget, unconstrained};
 
 use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::guard::guarded;
@@ -99,7 +100,11 @@ impl Host {
                     Effect::Done => break 'compete,
                 }
             }
+            // A busy actor uses up the task's cooperative budget, so the branches after it ignore the
+            // budget. Charging each round instead keeps a flood of calls from holding the thread.
+            consume_budget().await;
             let check_at = run.as_ref().map(|_| Clock.now() + LEASE_CHECK_EVERY);
+            let wake_at = check_at.or(candidate.poll_timeout());
             let input = tokio::select! {
                 biased;
                 Some(()) = replies.next() => continue,
@@ -107,25 +112,25 @@ impl Host {
                     run = None;
                     Input::Ended(error)
                 }
-                Ok(()) = shutdown.changed() => {
+                Ok(()) = unconstrained(shutdown.changed()) => {
                     deadline = *shutdown.borrow_and_update();
                     if deadline.is_none() {
                         continue;
                     }
                     Input::Drain
                 }
-                Some(read) = reads.next() => Input::Read(read.map(|(read, reading)| {
+                Some(read) = unconstrained(reads.next()) => Input::Read(read.map(|(read, reading)| {
                     state = read;
                     Box::new(reading)
                 })),
-                Some(is_committed) = writes.next() => Input::Written(is_committed),
-                incoming = requests.recv() => {
+                Some(is_committed) = unconstrained(writes.next()) => Input::Written(is_committed),
+                incoming = unconstrained(requests.recv()) => {
                     let Some(incoming) = incoming else { return };
                     let open = run.as_ref().filter(|_| deadline.is_none());
                     accept(incoming, open.and_then(|run| run.actor.as_deref()), &replies);
                     continue;
                 }
-                () = sleep_until(check_at.or(candidate.poll_timeout())) => continue,
+                () = unconstrained(sleep_until(wake_at)) => continue,
             };
             candidate.handle(Clock.now(), input);
         }
@@ -205,9 +210,16 @@ fn accept((request, router): Incoming, actor: Option<&dyn Instance>, replies: &R
         None => drop(router.send(Reply::NotHere)),
         Some(_) if replies.len() >= CALLS_MAX => drop(router.send(Reply::Overloaded)),
         Some(actor) => {
-            let reply = timeout(request.timeout(), actor.call(request));
-            replies
-                .push(Box::pin(reply.map(|it| drop(router.send(it.unwrap_or(Reply::TimedOut))))));
+            let (limit, mut call) = (request.timeout(), actor.call(request));
+            replies.push(Box::pin(async move {
+                let reply = timeout(limit, &mut call).await;
+                let is_late = reply.is_err();
+                drop(router.send(reply.unwrap_or(Reply::TimedOut)));
+                if is_late {
+                    // The actor still holds the message, and only `replies` bounds its mailbox.
+                    call.await;
+                }
+            }));
         }
     }
 }

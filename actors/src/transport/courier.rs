@@ -2,7 +2,7 @@
 //!
 //! It owns a queue and an outgoing stream for each peer that is in use. It receives [`Dispatch`] from
 //! the services, and [`Attach`] from the steal port's listener for each incoming stream. It sends
-//! `Parcels` and `LinkLost` to the services. If it dies, the node stops.
+//! `Parcels`, [`Unsent`] and `LinkLost` to the services. If it dies, the node stops.
 
 pub mod inbound;
 mod outbound;
@@ -29,7 +29,7 @@ use crate::transport::courier::inbound::{Attach, Inbound};
 use crate::transport::courier::outbound::{Outbound, Queue};
 use crate::transport::courier::services::Services;
 use crate::transport::links::{Connector, LinkError};
-use crate::transport::messages::Dispatch;
+use crate::transport::messages::{Dispatch, Unsent, UnsentCause};
 
 /// What the courier is built with.
 pub struct Setup {
@@ -73,8 +73,7 @@ impl Courier {
                 return Some(link.queue.clone());
             }
             ctx.cancel_future(link.task);
-            self.outgoing.remove(to);
-            self.report_loss(to);
+            self.abandon(to);
         }
         self.backoffs.may_connect(Clock.now(), to, peer.generation).then(|| self.open(peer, ctx))
     }
@@ -90,21 +89,37 @@ impl Courier {
             queue: queue.clone(),
         };
         let task = ctx.spawn(outbound.run().into_actor(self).map(move |end, courier, _| {
-            courier.outgoing.remove(&node);
-            let Err(error) = end else { return };
+            let Err(error) = end else {
+                courier.outgoing.remove(&node);
+                return;
+            };
             tracing::debug!(peer = %node, %error, "a stream for application traffic failed");
             let is_old = matches!(error, LinkError::OldPeer);
             let failure = if is_old { Failure::OldPeer } else { Failure::Broken };
             courier.backoffs.fail(Clock.now(), &node, generation, failure);
-            courier.report_loss(&node);
+            courier.abandon(&node);
         }));
         self.outgoing.insert(peer.id.clone(), Link { generation, queue: queue.clone(), task });
         queue
     }
 
-    /// Notifies this node's services, and also the peer, which may be waiting for replies.
-    fn report_loss(&self, peer: &NodeId) {
-        self.services.report_loss(peer);
+    /// Removes a failed link, and reports the fate of its payloads.
+    fn abandon(&mut self, peer: &NodeId) {
+        let Some(Link { queue, .. }) = self.outgoing.remove(peer) else { return };
+        for (service, payloads) in queue.take_outbox().into_unsent() {
+            let unsent = Unsent { to: peer.clone(), cause: UnsentCause::Unreachable, payloads };
+            self.services.return_unsent(service, unsent);
+        }
+        if queue.has_sent() {
+            self.services.report_loss(peer);
+        } else {
+            self.services.report_unsent_as_loss(peer);
+        }
+        self.notify_peer(peer);
+    }
+
+    /// Reports a loss to the peer, which may be waiting for replies.
+    fn notify_peer(&self, peer: &NodeId) {
         if let Some(losses) = self.incoming.get(peer) {
             // A pending report covers this loss too, and so does the end of the stream.
             let _ = losses.try_send(());
@@ -120,8 +135,21 @@ impl Handler<Dispatch> for Courier {
     type Result = ();
 
     fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
-        if !self.queue(&to, ctx).is_some_and(|queue| queue.push(service, payloads)) {
-            self.report_loss(&to);
+        let (cause, payloads) = match self.queue(&to, ctx) {
+            Some(queue) => (UnsentCause::Full, queue.push(service, payloads)),
+            None => (UnsentCause::Unreachable, payloads),
+        };
+        if payloads.is_empty() {
+            return;
+        }
+        let unsent = Unsent { to: to.clone(), cause, payloads };
+        let is_returned = self.services.return_unsent(service, unsent);
+        if !is_returned {
+            self.services.report_unsent_as_loss(&to);
+        }
+        // While the stream works, a service that has its payloads back can notify the peer itself.
+        if !is_returned || cause == UnsentCause::Unreachable {
+            self.notify_peer(&to);
         }
     }
 }

@@ -6,8 +6,8 @@ use meshwork_protocol::wire::parcel::Service;
 
 /// Sends payloads to a service on another node.
 ///
-/// They arrive at most once, and in the order of sending. If any may have been lost, every service of
-/// this node gets a [`LinkLost`].
+/// They arrive at most once, and in the order of sending. If any may have been lost, the sending service
+/// gets a [`LinkLost`]. A service that accepts [`Unsent`] gets that instead for those that never left.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Dispatch {
@@ -33,3 +33,24 @@ pub struct Parcels {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct LinkLost(pub NodeId);
+
+/// Returns payloads that were certainly not sent. It precedes any [`LinkLost`] for the same failure.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct Unsent {
+    /// The node that they were meant for.
+    pub to: NodeId,
+    /// Why they were not sent.
+    pub cause: UnsentCause,
+    /// The payloads, in order.
+    pub payloads: Vec<Vec<u8>>,
+}
+
+/// The reason why payloads were not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnsentCause {
+    /// There is no working stream to the node.
+    Unreachable,
+    /// They do not fit into the node's queue. Other payloads are not affected.
+    Full,
+}

@@ -30,18 +30,29 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Queues the payloads that are within the limits. Returns whether all were.
+    /// Queues the payloads that are within the limits. Returns the others.
     #[must_use]
-    pub fn push(&mut self, service: Service, payloads: Vec<Vec<u8>>) -> bool {
-        let expected = self.queue.len() + payloads.len();
+    pub fn push(&mut self, service: Service, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        let mut refused = Vec::new();
         for payload in payloads {
             let bytes = self.bytes + payload.len() + ENTRY_BYTES;
             if payload.len() <= PARCEL_BYTES_MAX && bytes <= PARCEL_QUEUE_BYTES_MAX {
                 self.bytes = bytes;
                 self.queue.push_back((service, payload));
+            } else {
+                refused.push(payload);
             }
         }
-        self.queue.len() == expected
+        refused
+    }
+
+    /// Returns the payloads whose last piece was not taken, so that the peer cannot have received them.
+    pub fn into_unsent(self) -> BTreeMap<Service, Vec<Vec<u8>>> {
+        let mut unsent = BTreeMap::<Service, Vec<Vec<u8>>>::new();
+        for (service, payload) in self.queue {
+            unsent.entry(service).or_default().push(payload);
+        }
+        unsent
     }
 
     /// Returns whether nothing waits.
@@ -221,7 +232,7 @@ mod tests {
                     let service = rng.choice([Service::Actors, Service::Singletons]).unwrap();
                     let mut payload = vec![0; rng.choice(sizes).unwrap()];
                     rng.fill(&mut payload);
-                    assert!(outbox.push(service, vec![payload.clone()]));
+                    assert!(outbox.push(service, vec![payload.clone()]).is_empty());
                     sent.push((service, payload));
                     continue;
                 }
@@ -239,13 +250,24 @@ mod tests {
     #[test]
     fn outbox_bounds_large_and_empty_payloads() {
         let mut outbox = Outbox::default();
-        assert!(!outbox.push(Service::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]));
+        assert!(!outbox.push(Service::Actors, vec![vec![0; PARCEL_BYTES_MAX + 1]]).is_empty());
         assert!(outbox.is_empty());
         let room = PARCEL_QUEUE_BYTES_MAX / ENTRY_BYTES;
-        assert!(outbox.push(Service::Actors, vec![Vec::new(); room]));
-        assert!(!outbox.push(Service::Actors, vec![Vec::new()]));
+        assert!(outbox.push(Service::Actors, vec![Vec::new(); room]).is_empty());
+        assert!(!outbox.push(Service::Actors, vec![Vec::new()]).is_empty());
         assert_eq!(outbox.take_frame().len(), PARCEL_PIECES_MAX);
-        assert!(outbox.push(Service::Actors, vec![Vec::new()]));
+        assert!(outbox.push(Service::Actors, vec![Vec::new()]).is_empty());
+    }
+
+    #[test]
+    fn payload_is_unsent_until_its_last_piece_is_taken() {
+        let payloads = vec![vec![1], vec![2; PARCEL_FRAME_BYTES + 1], vec![3; PARCEL_FRAME_BYTES]];
+        for (frames, sent) in [(0, 0), (1, 1), (2, 1), (3, 2)] {
+            let mut outbox = Outbox::default();
+            assert!(outbox.push(Service::Actors, payloads.clone()).is_empty());
+            (0..frames).for_each(|_| drop(outbox.take_frame()));
+            assert!(outbox.into_unsent()[&Service::Actors] == payloads[sent..], "{frames} frames");
+        }
     }
 
     #[test]

@@ -81,7 +81,7 @@ async fn deliver(
         frames.set(frames.get() + 1);
         let ParcelFrame::Pieces(pieces) = frame else { return Ok(()) };
         for (service, payloads) in inbox.receive(pieces)? {
-            let (parcels, _) = services.0.get(&service).ok_or(LinkError::NoService)?;
+            let (parcels, ..) = services.0.get(&service).ok_or(LinkError::NoService)?;
             let handled = parcels.send(Parcels { from: from.clone(), payloads });
             handled.await.map_err(|_| LinkError::NoService)?;
         }

@@ -27,13 +27,23 @@ use crate::transport::links::{Connector, LinkError};
 pub(super) struct Queue {
     outbox: RefCell<Outbox>,
     wake_writer: Notify,
+    has_sent: Cell<bool>,
 }
 
 impl Queue {
-    /// Returns whether all payloads were queued.
-    pub(super) fn push(&self, service: Service, payloads: Vec<Vec<u8>>) -> bool {
+    /// Returns the payloads that do not fit.
+    pub(super) fn push(&self, service: Service, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         self.wake_writer.notify_one();
         self.outbox.borrow_mut().push(service, payloads)
+    }
+
+    /// Returns whether any payload may have left.
+    pub(super) fn has_sent(&self) -> bool {
+        self.has_sent.get()
+    }
+
+    pub(super) fn take_outbox(&self) -> Outbox {
+        self.outbox.take()
     }
 
     fn is_empty(&self) -> bool {
@@ -79,7 +89,7 @@ impl Outbound {
     }
 
     async fn write(&self, mut writer: Writer, session: &Session) -> Result<Infallible, LinkError> {
-        let Queue { outbox, wake_writer } = &*self.queue;
+        let Queue { outbox, wake_writer, has_sent } = &*self.queue;
         loop {
             let (now, is_empty) = (Clock.now(), self.queue.is_empty());
             let is_idle = is_empty && session.progress.borrow().is_idle(now);
@@ -93,6 +103,7 @@ impl Outbound {
                 wake_writer.notified().await;
                 continue;
             }
+            has_sent.set(true);
             let frame = ParcelFrame::Pieces(outbox.borrow_mut().take_frame());
             session.progress.borrow_mut().send(now);
             writer.send(&frame).await?;

@@ -22,7 +22,7 @@ use crate::transport::messages::{LinkLost, Parcels};
 /// A payload that the service never finishes handling.
 const STALL: &[u8] = b"stall";
 
-/// Passes on each payload, and `None` for a loss.
+/// Passes on each payload, a summary of unsent ones, and `None` for a loss.
 struct Sink(mpsc::UnboundedSender<Option<Vec<u8>>>);
 
 impl Actor for Sink {
@@ -47,6 +47,14 @@ impl Handler<LinkLost> for Sink {
 
     fn handle(&mut self, _: LinkLost, _: &mut Self::Context) {
         self.0.send(None).ok();
+    }
+}
+
+impl Handler<Unsent> for Sink {
+    type Result = ();
+
+    fn handle(&mut self, Unsent { cause, payloads, .. }: Unsent, _: &mut Self::Context) {
+        self.0.send(Some(format!("{} {cause:?}", payloads.len()).into_bytes())).ok();
     }
 }
 
@@ -77,11 +85,16 @@ fn bind(name: &str) -> (Member, TcpListener) {
 
 impl Node {
     fn start(name: &str) -> Self {
+        Self::start_with(name, false)
+    }
+
+    fn start_with(name: &str, accepts_unsent: bool) -> Self {
         let ((me, port), endpoint) = (bind(name), endpoint(name, 1));
         let (table, dials) = (Arc::<ArcSwap<MemberTable>>::default(), Arc::<Dials>::default());
         let (sink, events) = mpsc::unbounded_channel();
         let (sink, deque) = (Sink(sink).start(), Deque.start_fair().into_addr());
-        let services = [(Service::Actors, (sink.clone().recipient(), sink.recipient()))];
+        let unsent = accepts_unsent.then(|| sink.clone().recipient::<Unsent>());
+        let services = [(Service::Actors, (sink.clone().recipient(), sink.recipient(), unsent))];
         let setup =
             Setup { endpoint: endpoint.clone(), table: table.clone(), connector: dials.clone() };
         let courier = Courier::new(setup, Services(services.into())).start_fair().into_addr();
@@ -177,6 +190,23 @@ async fn every_kind_of_loss_is_reported() {
         assert_eq!(a.next().await, None);
     });
     futures_util::future::join_all(cases).await;
+}
+
+#[actix::test]
+async fn unsent_payloads_come_back_with_the_reason_and_without_a_loss() {
+    let (mut a, mut b) = (Node::start_with("a", true), Node::start("b"));
+    // The handshake fails, because another node answers at that address.
+    a.knows(Member { steal: b.me.steal, ..present("c", 1) });
+    for to in ["stranger", "c", "c"] {
+        a.send(to, &[1]);
+        assert_eq!(a.next().await, Some(b"1 Unreachable".to_vec()));
+    }
+    a.knows(b.me.clone());
+    b.knows(a.me.clone());
+    let payloads = vec![vec![0; PARCEL_BYTES_MAX + 1], vec![2]];
+    a.courier.do_send(Dispatch { to: node("b"), service: Service::Actors, payloads });
+    assert_eq!(a.next().await, Some(b"1 Full".to_vec()));
+    assert_eq!((b.next().await, a.events.len()), (Some(vec![2]), 0));
 }
 
 #[actix::test]

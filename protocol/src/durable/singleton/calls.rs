@@ -1,7 +1,8 @@
 //! Routes one node's calls to the nodes that run the singletons.
 //!
-//! A request is sent again only after [`Reply::NotHere`], so it is handled at most once. The location
-//! of a singleton is cached until it proves wrong, and all waiting calls share one read of the store.
+//! A request is sent again only after [`Reply::NotHere`] or [`Input::Unreachable`], so it is handled at
+//! most once. The location of a singleton is cached until it proves wrong, and all waiting calls share
+//! one read of the store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -35,18 +36,19 @@ pub enum SingletonError {
          it"
     )]
     Halted(String),
-    /// The singleton is held by this node, which gossip does not show as a live member.
+    /// The singleton is held by this node, which is not a live member or accepts no connection for calls.
     #[error(
-        "the singleton is held by node `{0}`, which is not a live member; check that node and the \
-         seeds"
+        "the singleton is held by node `{0}`, which is not a live member or accepts no calls; \
+         check that node, its version, its steal port and the seeds"
     )]
     Unreachable(NodeId),
     /// The store could not be read to find the singleton.
     #[error("the singleton cannot be located: {0}")]
     Store(StoreError),
-    /// The calling node or the singleton has too many unanswered calls.
+    /// The calling node or the singleton has too many unanswered calls, or their connection is full.
     #[error(
-        "{CALLS_MAX} calls are already waiting on this node or at the singleton; try again later"
+        "{CALLS_MAX} calls are already waiting on this node or at the singleton, or the \
+         connection between them is full; try again later"
     )]
     Overloaded,
     /// The singleton's node has not registered the message type of this name.
@@ -67,10 +69,9 @@ pub enum SingletonError {
     /// The singleton stopped or panicked before it replied.
     #[error("the singleton stopped or panicked before it replied; it may have handled the message")]
     Interrupted,
-    /// The connection to this node failed, or the node runs a release without such calls.
+    /// The connection to this node failed.
     #[error(
-        "the connection to the singleton's node `{0}` failed, or that node needs an upgrade; the \
-         message may have been handled"
+        "the connection to the singleton's node `{0}` failed; the message may have been handled"
     )]
     LinkLost(NodeId),
     /// The message was sent, and no reply arrived within this time.
@@ -122,6 +123,8 @@ pub enum Input<C> {
     Located(String, Location),
     /// A node has answered the call with this number.
     Replied(NodeId, u64, Reply),
+    /// The call with this number was not sent, because there is no connection to the node.
+    Unreachable(NodeId, u64),
     /// Payloads to or from this node may be lost.
     LinkLost(NodeId),
 }
@@ -220,6 +223,15 @@ impl<C> Calls<C> {
         }
     }
 
+    fn unreachable(&mut self, now: Instant, node: NodeId, id: u64) {
+        self.replied(now, &node, id, Reply::NotHere);
+        if let Some(call) = self.calls.get(&id)
+            && let Some(search) = self.searches.get_mut(&call.request.singleton)
+        {
+            search.error = SingletonError::Unreachable(node);
+        }
+    }
+
     fn replied(&mut self, now: Instant, from: &NodeId, id: u64, reply: Reply) {
         let call = self.calls.get(&id).filter(|call| call.sent_to.as_ref() == Some(from));
         let Some(Call { request, .. }) = call else { return };
@@ -258,6 +270,7 @@ impl<C> Machine for Calls<C> {
             }
             Input::Located(name, location) => self.located(now, name, location),
             Input::Replied(from, id, reply) => self.replied(now, &from, id, reply),
+            Input::Unreachable(node, id) => self.unreachable(now, node, id),
             Input::LinkLost(lost) => {
                 self.nodes.retain(|_, node| *node != lost);
                 for id in self.ids(|call| call.sent_to.as_ref() == Some(&lost)) {

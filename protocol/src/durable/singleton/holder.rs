@@ -100,7 +100,7 @@ impl Holder {
         self.crashes.extend(self.lease.clone());
         keep_last(&mut self.crashes, budget.saturating_add(HALT_STEPS_MAX));
         let steps = self.crashes.len().checked_sub(budget);
-        self.halted_until_ms = steps.map(|n| unix_ms + ((HALT_MIN.as_millis() as u64) << (2 * n)));
+        self.halted_until_ms = steps.map(|n| unix_ms + ((HALT_MIN.as_millis() as u64) << n));
     }
 
     /// Returns how long `node` waits after it has found the singleton free.

@@ -30,11 +30,11 @@ pub const ERROR_BYTES_MAX: usize = 512;
 /// rarer crashes cannot take a mesh down.
 pub const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-/// How long the first halt lasts. It is short, because the crashes may have had another cause.
-pub const HALT_MIN: Duration = Duration::from_secs(60);
+/// How long the first halt lasts. It is short, because an exit without a shutdown looks like a crash.
+pub const HALT_MIN: Duration = Duration::from_secs(2);
 
-/// How many times a halt is quadrupled. At 17 hours, a culprit costs about one crash per day.
-pub const HALT_STEPS_MAX: usize = 5;
+/// How many times a halt is doubled. At 18 hours, a culprit costs about one crash per day.
+pub const HALT_STEPS_MAX: usize = 15;
 
 /// How long a draining node tries to release a singleton. The end of its lease also releases it.
 pub const RELEASE_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -46,6 +46,25 @@ fn only_a_refused_call_is_sent_again() {
 }
 
 #[test]
+fn unsent_call_waits_for_a_takeover_until_its_timeout() {
+    for is_taken_over in [true, false] {
+        let calls = &mut Calls::new(0);
+        let located = |at| Input::Located("s".into(), Ok(node(at)));
+        step(calls, Input::Call(0, request()));
+        step(calls, located("a"));
+        assert_eq!(step(calls, Input::Unreachable(node("a"), 0)), []);
+        assert_eq!(step(calls, Input::LinkLost(node("a"))), []);
+        assert_eq!(step(calls, None), [Effect::Locate("s".into())]);
+        if is_taken_over {
+            assert_eq!(step(calls, located("b")), [Effect::Send(node("b"), 0, request())]);
+        } else {
+            let error = SingletonError::Unreachable(node("a"));
+            assert_eq!(step(calls, None), [Effect::Answer(0, Err(error))]);
+        }
+    }
+}
+
+#[test]
 fn waiting_calls_are_bounded_and_time_out_with_the_reason() {
     let calls = &mut Calls::new(0);
     let effects: Vec<_> =

@@ -41,18 +41,18 @@ fn one_actor_runs_under_rising_tokens_through_any_faults() {
 #[test]
 fn crash_loop_is_halted_for_ever_longer() {
     let mut world = World::new(1);
-    let minutes = [(); 5].map(|()| {
+    for halt in [0, 0, 2, 4, 8, 16, 32, 64, 128, 256, 512] {
         crash(&mut world, 1);
-        world.await_start().1 / 60
-    });
-    assert_eq!(minutes, [0, 0, 1, 4, 16]);
+        let (_, waited) = world.await_start();
+        assert!((halt..=halt + 1).contains(&waited), "{waited} s for {halt} s");
+    }
 }
 
 #[test]
 fn operator_or_higher_revision_ends_a_halt() {
     for is_deployment in [false, true] {
         let mut world = World::new(1);
-        crash(&mut world, 3);
+        crash(&mut world, 8);
         world.run(5_000);
         let mut holder = world.holder();
         assert!(holder.is_halted() && world.runner().is_none());
