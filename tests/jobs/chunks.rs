@@ -126,9 +126,8 @@ async fn await_unstarted(mesh: &Mesh, job: &Ticket<Word>, state: JobState) {
 }
 
 #[actix::test]
-async fn a_chunk_is_one_slot_of_its_queue_and_tenant() {
-    let node =
-        Mesh::builder("a").queue_slots("default", 1).tenants(TenantOptions::new().concurrency(1));
+async fn a_chunk_is_one_slot_of_its_queue() {
+    let node = Mesh::builder("a").queue_slots("default", 1);
     let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
     mesh.enqueue(word("a")).await.unwrap();
     mesh.call(Enqueue::new(&Single)).await.unwrap();
@@ -137,18 +136,15 @@ async fn a_chunk_is_one_slot_of_its_queue_and_tenant() {
 }
 
 #[actix::test]
-async fn a_job_in_a_filling_chunk_can_expire_be_paused_and_be_retried() {
-    let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
+async fn a_job_in_a_filling_chunk_can_be_paused_and_retried() {
+    let (mesh, log) = start(JobOptions::new().chunk(3, HOUR / 60)).await;
     let paused = mesh.enqueue(word("paused").queue("mail")).await.unwrap();
     let retried = mesh.enqueue(word("retried")).await.unwrap();
-    let expired =
-        mesh.enqueue(word("expired").expires_in(Duration::from_millis(200))).await.unwrap();
     await_unstarted(&mesh, &paused, JobState::Claimed).await;
     mesh.pause_queue("mail").await.unwrap();
     mesh.cancel(&retried).await.unwrap();
     assert!(mesh.retry(&retried).await.unwrap());
     await_unstarted(&mesh, &retried, JobState::Claimed).await;
-    assert_eq!(mesh.outcome(&expired).await, Ok(Outcome::Expired));
     assert_eq!(run(&mesh, &[word("a")]).await, "a");
     assert_eq!(log.take(), ["retried a"]);
     await_unstarted(&mesh, &paused, JobState::Queued).await;
@@ -166,4 +162,25 @@ async fn a_shutdown_returns_a_filling_chunk_unstarted() {
     await_unstarted(&second, &job, JobState::Claimed).await;
     assert_eq!(run(&second, &[word("a")]).await, "a");
     assert_eq!(log.take(), ["a a"]);
+}
+
+#[actix::test]
+async fn the_concurrency_of_a_tenant_limits_the_size_of_a_chunk() {
+    let node = Mesh::builder("a").tenants(TenantOptions::new().concurrency(2));
+    let (mesh, log) = start_node(node, JobOptions::new().chunk(100, HOUR / 60)).await;
+    run(&mesh, &["a"; 6].map(word)).await;
+    assert_eq!(log.take(), ["a a"; 3]);
+}
+
+#[actix::test]
+async fn a_job_expires_only_while_its_chunk_has_no_slot() {
+    let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
+    let running = mesh.enqueue(word("cancel").expires_in(HOUR / 120)).await.unwrap();
+    eventually("the call begins", async || log.count("cancel") == 1).await;
+    let expired =
+        mesh.enqueue(word("expired").expires_in(Duration::from_millis(200))).await.unwrap();
+    assert_eq!(mesh.outcome(&expired).await, Ok(Outcome::Expired));
+    mesh.cancel(&running).await.unwrap();
+    assert_eq!(run(&mesh, &[word("a").expires_in(HOUR / 120)]).await, "a");
+    assert_eq!(log.take(), ["cancel", "a"]);
 }

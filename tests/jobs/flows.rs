@@ -9,6 +9,9 @@ use meshwork::testing::{self, TestMesh};
 use meshwork::{
     Batch, EnqueueError, JobId, JobState, MeshBuilder, SendFirstOf, SendSignal, Signal, SignalError,
 };
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::StoreHandle;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -551,7 +554,7 @@ impl Job for Divide {
 }
 
 #[actix::test]
-async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
+async fn a_result_that_json_would_change_fails_an_attached_child_and_no_other_job() {
     let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
         |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
         |node| node.job_blocking(|Divide(by)| Ok(Some(0.0 / by))),
@@ -564,6 +567,8 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
     ];
     for register in kinds {
         let parent = node("a", &Log::default(), async |cx: JobContext| {
+            let detached = cx.start_detached("apart", Enqueue::new(&Divide(0.0))).await?;
+            assert_eq!(cx.outcome("end", &detached).await?, Outcome::Succeeded(None));
             let children =
                 cx.start_children("all", [1.0, 0.0].map(|by| Enqueue::new(&Divide(by)))).await?;
             Ok(format!("{:?}", cx.outcomes("ends", &children).await?))
@@ -573,6 +578,30 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
         assert!(seen.contains("Some(0.0)") && seen.contains("becomes `None`"), "{seen}");
         assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     }
+}
+
+#[actix::test]
+async fn a_job_keeps_its_success_if_the_store_fails_to_check_its_result() {
+    let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+    // A mailbox without a receiver fails every request.
+    let (sender, _) = actix::dev::channel::channel::<MemoryStore>(1);
+    store.kin = actix::Addr::new(sender).recipient();
+    let calls = Log::default();
+    let node = Mesh::builder("a").data(calls.clone()).job(async |Divide(by), cx: JobContext| {
+        Ok((log(&cx).add("divide") == 1).then_some(0.0 / by))
+    });
+    let mesh = node.store(Store::shared(store)).bind("127.0.0.1:0").start().await.unwrap();
+    assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
+    assert_eq!(calls.take(), ["divide"]);
+}
+
+#[actix::test]
+async fn the_error_for_unreadable_next_arguments_has_a_phrase_that_every_version_redacts() {
+    let node = Mesh::builder("a")
+        .job(async |Divide(by), cx: JobContext| cx.continue_with(&Divide(0.0 / by)).await);
+    let mesh = node.bind("127.0.0.1:0").start().await.unwrap();
+    let end = format!("{:?}", mesh.call(Enqueue::new(&Divide(0.0))).await);
+    assert!(end.contains("cannot be read back from its own JSON: "), "{end}");
 }
 
 /// The root has the key `s`. Its grandchild fails, and the root then needs the key `other`.
@@ -616,8 +645,8 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
     }
 }
 
-#[actix::test]
-async fn a_correct_signal_soon_follows_a_malformed_one_on_several_nodes() {
+/// Checks that a flow on two nodes survives this many malformed signals, until a correct one follows.
+async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
     let (log, store) = (Log::default(), shared_store());
     let start = |name| {
         let node = node(name, &log, async |cx: JobContext| {
@@ -625,15 +654,30 @@ async fn a_correct_signal_soon_follows_a_malformed_one_on_several_nodes() {
         });
         node.store(store.clone()).bind("127.0.0.1:0").start()
     };
-    let (mesh, _other) = (start("a").await.unwrap(), start("b").await.unwrap());
+    let (mesh, other) = (start("a").await.unwrap(), start("b").await.unwrap());
+    mesh.pause_queue("default").await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
-    mesh.signal(SendSignal::new(&ticket, &PaidInWords("seven".into()))).await.unwrap();
+    for _ in 0..malformed {
+        mesh.signal(SendSignal::new(&ticket, &PaidInWords("seven".into()))).await.unwrap();
+    }
+    mesh.resume_queue("default").await.unwrap();
     eventually("it is left to other nodes", async || {
         format!("{:?}", mesh.lookup(vec![ticket.id()]).await).contains("within 15 min")
     })
     .await;
     mesh.signal(SendSignal::new(&ticket, &Paid(7))).await.unwrap();
     assert!(mesh.outcome_within(&ticket, HOUR / 60).await.unwrap().is_some());
+    ([mesh, other], ticket)
+}
+
+#[actix::test]
+async fn only_a_signal_that_decodes_is_a_correction_however_full_the_mailbox_is() {
+    let _ended = correct_after(120).await;
+}
+
+#[actix::test]
+async fn a_correct_signal_soon_follows_a_malformed_one_on_several_nodes() {
+    let ([mesh, _other], ticket) = correct_after(1).await;
     assert_eq!(mesh.retry(&ticket).await, Ok(true));
     assert_eq!(mesh.outcome(&ticket).await.unwrap().into_result().unwrap(), "Some(Paid(7))");
 }

@@ -9,13 +9,18 @@ use futures_util::future::{BoxFuture, Shared};
 use meshwork_protocol::flow::polls::Polls;
 use meshwork_protocol::flow::{Journal, Origin};
 use meshwork_protocol::job::AttemptEnd;
+use meshwork_protocol::store::mailbox::Source;
 use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
+use serde_json::value::RawValue;
 
 use crate::store::notices::Arrivals;
 
 /// A write of a step. It can be awaited after the handler has dropped the step.
 pub type Write = Shared<BoxFuture<'static, StoreResult<Saved>>>;
+
+/// Checks whether the values that would answer a wait decode.
+pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
 
 /// The steps of an attempt. A job without steps never has a [`FlowState`].
 #[derive(Default)]
@@ -43,6 +48,8 @@ pub struct FlowState {
     pub hints: Option<Arrivals>,
     /// Which waits need no poll.
     pub polls: Polls,
+    /// The source and the check of each wait whose signal did not decode.
+    pub rejected: Vec<(Source, DecodeCheck)>,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
     /// The end of an attempt that was suspended or stopped, whatever its handler still returns.
@@ -87,6 +94,7 @@ impl Steps {
                 notes: None,
                 hints: None,
                 polls: Polls::default(),
+                rejected: Vec::new(),
                 origin: Origin::Unknown,
                 verdict: None,
                 on_timeout: None,

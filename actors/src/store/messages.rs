@@ -15,7 +15,7 @@ use meshwork_protocol::store::census::{
     WriteCensus,
 };
 use meshwork_protocol::store::kin::ReadKin;
-use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
+use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
@@ -147,6 +147,7 @@ store_handle! {
     close_turns: CloseTurns,
     signal: PostSignal,
     mailbox: ReadMailbox,
+    peek_signals: PeekSignals,
     kin: ReadKin,
     transfer: Transfer,
     retake: Retake,

@@ -281,42 +281,17 @@ impl Gates {
     }
 }
 
-/// Rates and a handler's concurrency count each job of a chunk. A tenant's concurrency and a queue's cap
-/// count slots, of which a chunk takes one when it starts.
+/// The concurrency limits, which also limit the size of a chunk.
 impl Gates {
     /// Returns the concurrency limit of a handler.
     pub fn concurrency_of(&self, handler: &HandlerName) -> Option<u32> {
         self.sharing.handlers.get(handler)?.concurrency
     }
 
-    /// Counts a job that joins a chunk.
-    pub fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
-        let [of_tenant, of_handler] = self.limits(&job.tenant, &job.handler);
-        self.tenants
-            .change(now, &job.tenant, of_tenant, |gate| gate.take_token(now, of_tenant.rate));
-        self.handlers
-            .change(now, &job.handler, of_handler, |gate| gate.enter(now, of_handler.rate));
-    }
-
-    /// Counts a job that leaves a chunk and frees no slot. The last job of a started chunk
-    /// [leaves](Self::leave) like any other job.
-    pub fn leave_chunk(&mut self, now: Instant, job: &JobSpec) {
-        let [_, of_handler] = self.limits(&job.tenant, &job.handler);
-        self.handlers.change(now, &job.handler, of_handler, Gate::leave);
-    }
-
-    /// Whether the job's tenant and queue may use another slot.
-    pub fn has_slot_for(&self, job: &JobSpec) -> bool {
-        let inside = self.tenants.gates.get(&job.tenant).map_or(0, |gate| gate.inside);
-        let most = self.sharing.tenants.of(&job.tenant).limits().concurrency;
-        most.is_none_or(|most| inside < most) && self.is_open_in(job.terms.queue.as_ref())
-    }
-
-    /// Counts the slot of the chunk that `job` is in.
-    pub fn start_chunk(&mut self, now: Instant, job: &JobSpec) {
-        let [of_tenant, _] = self.limits(&job.tenant, &job.handler);
-        self.tenants.change(now, &job.tenant, of_tenant, |gate| gate.enter(now, None));
-        self.enter_queue(now, job.terms.queue.as_ref());
+    /// Returns the concurrency limit of a tenant that has reached it.
+    pub fn reached_concurrency(&self, tenant: &Tenant) -> Option<u32> {
+        let inside = self.tenants.gates.get(tenant)?.inside;
+        self.sharing.tenants.of(tenant).limits().concurrency.filter(|most| inside >= *most)
     }
 }
 
@@ -343,10 +318,6 @@ struct Gate {
 impl Gate {
     fn enter(&mut self, now: Instant, rate: Option<Rate>) {
         self.inside = self.inside.saturating_add(1);
-        self.take_token(now, rate);
-    }
-
-    fn take_token(&mut self, now: Instant, rate: Option<Rate>) {
         if let Some(Rate { max, per }) = rate {
             let now = u128::from(now.as_micros()) * u128::from(max);
             self.full_at = self.full_at.max(now) + u128::from(micros(per));

@@ -18,7 +18,7 @@ pub enum Undecodable {
     Job,
     /// A signal that the job has received.
     Signal,
-    /// Such a signal, with an unread one of the same name behind it, which may be its correction.
+    /// Such a signal, with an unread one of the same name behind it that decodes and may be its correction.
     FollowedSignal,
 }
 

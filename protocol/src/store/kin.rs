@@ -20,6 +20,8 @@ impl Request for ReadKin {
 pub struct Kin {
     /// The job whose mailbox gets this job's outcome.
     pub parent: Option<JobId>,
+    /// Whether the job is an attached child of that parent.
+    pub is_attached: bool,
     /// The tenant and the serial key of the job, until it has finished.
     pub key: Option<(String, String)>,
     /// The serial keys of its registered compensations, oldest first.

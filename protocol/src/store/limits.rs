@@ -200,8 +200,11 @@ pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// The same for a job that blocks a serial key meanwhile. It is enough to visit a dozen nodes.
 pub const UNDECODABLE_SERIAL_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The same for a signal from the time when another one, probably its correction, waits behind it.
+/// The same for a signal from the time when one that decodes, probably its correction, waits behind it.
 pub const UNDECODABLE_SIGNAL_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The number of unread signals that are searched for such a correction. Their payloads have at most 1 MiB.
+pub const CHECKED_SIGNALS_MAX: usize = 16;
 
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
 pub const CHECKED_ANCESTORS_MAX: usize = 16;

@@ -338,6 +338,20 @@ impl Request for ReadMailbox {
     type Response = Vec<MailRecord>;
 }
 
+/// Reads up to [`CHECKED_SIGNALS_MAX`](super::limits::CHECKED_SIGNALS_MAX) unread signals, which stay unread.
+#[derive(Clone, Debug)]
+pub struct PeekSignals {
+    /// The job.
+    pub job: JobId,
+    /// The source of the signals.
+    pub source: Source,
+}
+
+impl Request for PeekSignals {
+    /// The payloads, newest first.
+    type Response = Vec<String>;
+}
+
 /// An entry of a mailbox, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MailRecord {

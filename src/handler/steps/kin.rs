@@ -9,7 +9,6 @@ use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
 
 use super::running::Running;
 use super::store::{StepStore, ask};
-use crate::handler::not_begun::not_begun;
 use crate::handler::{JobContext, JobError};
 
 async fn read(cx: &JobContext, job: JobId) -> StoreResult<Kin> {
@@ -48,14 +47,13 @@ pub(super) async fn check_compensation(
     }))
 }
 
-/// Fails a child whose result JSON changes. A job without a parent succeeds all the same.
+/// Fails an attached child whose result JSON changes. Any other job succeeds all the same.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
     let (AttemptEnd::Succeeded(_), Some(problem)) = (&end, cx.0.steps.lossy_result.get()) else {
         return end;
     };
     match Box::pin(read(cx, cx.id())).await {
-        Ok(Kin { parent: None, .. }) => end,
-        Ok(_) => {
+        Ok(Kin { is_attached: true, .. }) => {
             let error = format!(
                 "the job's result would change on its way to the parent: {problem}; return a value \
                  that JSON can represent"
@@ -65,8 +63,7 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
             }
             AttemptEnd::Permanent(error)
         }
-        // The job cannot run again, and its success must not be lost.
-        Err(_) if cx.0.job.spec.terms.at_most_once => end,
-        Err(error) => not_begun(false, format!("failed to check the job's result: {error}")),
+        // A failed read must not repeat a handler that has succeeded.
+        Ok(_) | Err(_) => end,
     }
 }

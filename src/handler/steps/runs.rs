@@ -50,8 +50,9 @@ impl JobContext {
         let refuse = |problem: &str| refusal(self, format!("the flow cannot continue: {problem}"));
         let arguments =
             UntypedEnqueue::new(J::NAME, next).map_err(|e| refuse(&e.to_string()))?.arguments;
-        read_back(next, &arguments)
-            .map_err(|e| refuse(&format!("JSON changes its arguments: {e}")))?;
+        read_back(next, &arguments).map_err(|e| {
+            refuse(&format!("the next job cannot be read back from its own JSON: {e}"))
+        })?;
         StepStore::of_job(self)?;
         let (terms, own) = (&self.0.job.spec.terms, self.0.steps.handler.get());
         let problems = [

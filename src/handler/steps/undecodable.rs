@@ -10,10 +10,11 @@ use meshwork_protocol::flow::undecodable::{
     Undecodable, undecodable_delay, undecodable_patience, undecodable_step,
 };
 use meshwork_protocol::job::{AttemptEnd, Claim};
-use meshwork_protocol::store::mailbox::{ReadMailbox, Source};
+use meshwork_protocol::store::mailbox::{PeekSignals, Source};
 use meshwork_protocol::store::{Leases, ReadSteps, SaveStep, StepValue, StoreResult};
+use serde_json::value::RawValue;
 
-use super::state::is_under_test;
+use super::state::{flow, is_under_test};
 use super::store::StepStore;
 use crate::handler::JobContext;
 
@@ -30,10 +31,10 @@ pub(super) async fn pass_on(
     let StepStore::Node(store) = &*store else { return None };
     let what = if malformed.is_empty() {
         Undecodable::Job
+    } else if has_correction(cx, store, malformed).await {
+        Undecodable::FollowedSignal
     } else {
-        let mail = store.call(ReadMailbox { job: cx.id() }).await.unwrap_or_default();
-        let is_followed = mail.iter().any(|it| it.pending && malformed.contains(&it.source));
-        if is_followed { Undecodable::FollowedSignal } else { Undecodable::Signal }
+        Undecodable::Signal
     };
     let patience = undecodable_patience(&job.spec, what);
     // If the store fails, the job gets the benefit of the doubt.
@@ -41,6 +42,21 @@ pub(super) async fn pass_on(
     let delay = undecodable_delay(what, patience, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
     Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
+}
+
+/// Returns `true` if an unread signal of one of these sources decodes for the wait that has rejected one.
+async fn has_correction(cx: &JobContext, store: &StoreHandle, malformed: &[Source]) -> bool {
+    for source in malformed {
+        let check = flow(cx).rejected.iter().rfind(|it| it.0 == *source).map(|it| it.1);
+        let Some(check) = check else { continue };
+        let peek = PeekSignals { job: cx.id(), source: source.clone() };
+        let unread = store.call(peek).await.unwrap_or_default();
+        let mut values = unread.iter().filter_map(|it| serde_json::from_str::<&RawValue>(it).ok());
+        if values.any(|value| check(&[value]).is_ok()) {
+            return true;
+        }
+    }
+    false
 }
 
 async fn time_left(

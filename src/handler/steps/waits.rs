@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_actors::jobs::steps::DecodeCheck;
 use meshwork_actors::request::enqueue::Job;
 use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
 use meshwork_protocol::flow::{Fault, Kind};
@@ -30,7 +31,7 @@ type SendChoice<'a, T> = Box<dyn FnOnce(&[&RawValue]) -> Result<T, String> + Sen
 #[derive(Clone)]
 struct Event {
     source: Result<Source, String>,
-    check: fn(&[&RawValue]) -> Result<(), String>,
+    check: DecodeCheck,
 }
 
 impl Event {
@@ -403,7 +404,8 @@ impl JobContext {
             answer
         };
         let winner = winner(events, &answer);
-        let source = winner.iter().flatten().map(|(nth, _)| &sources[*nth]).next();
+        let nth = winner.iter().flatten().map(|(nth, _)| *nth).next();
+        let source = nth.map(|nth| &sources[nth]);
         let error = match winner.and_then(read) {
             Ok(value) => {
                 let setback = flow(self).journal.review_outcomes(name, &answer);
@@ -419,6 +421,7 @@ impl JobContext {
         }
         let error =
             format!("{error}; retry the job and send a correct signal, or correct its type");
+        flow(self).rejected.extend(nth.map(|nth| (sources[nth].clone(), events[nth].check)));
         let setback = flow(self).journal.reject(name, answer, &error);
         step.pass(None);
         Err(JobError::permanent(error).of(setback))

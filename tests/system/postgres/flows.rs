@@ -538,5 +538,10 @@ async fn a_child_finds_its_parent_and_their_serial_keys() {
     let read = async |n| ask(&t.store, kin::ReadKin { job: id(n) }).await.unwrap();
     assert_eq!(read(2).await, kin::Kin { parent: Some(id(1)), ..Default::default() });
     let key = Some((spec(1).tenant.to_string(), "k".into()));
-    assert_eq!(read(1).await, kin::Kin { parent: None, key, undo_keys: vec!["undo".into()] });
+    assert_eq!(
+        read(1).await,
+        kin::Kin { key, undo_keys: vec!["undo".into()], ..Default::default() }
+    );
+    tie(&t.store, claim(1, 1), Tie::Attached, 3).await;
+    assert!(read(3).await.is_attached);
 }

@@ -13,7 +13,8 @@ const KIN: &str = "
         array_remove(ARRAY(
             SELECT m.payload::jsonb ->> 'serial_key' FROM meshwork.mail m
             WHERE m.job = s.id AND m.source LIKE 'undo %' AND meshwork.is_pending(m) ORDER BY m.seq
-        ), NULL)
+        ), NULL),
+        EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id AND m.is_attached)
     FROM meshwork.job_states s WHERE s.id = $1";
 
 impl Read for ReadKin {
@@ -25,6 +26,7 @@ impl Read for ReadKin {
         let Some(row) = rows.first() else { return Ok(Kin::default()) };
         Ok(Kin {
             parent: row.try_get::<_, Option<_>>(0)?.map(job_id),
+            is_attached: row.try_get(4)?,
             key: row.try_get::<_, Option<_>>(1)?.zip(row.try_get(2)?),
             undo_keys: row.try_get(3)?,
         })

@@ -1,6 +1,6 @@
 //! Reads the mailbox of a job.
 
-use meshwork_protocol::store::mailbox::{MailRecord, ReadMailbox, Source};
+use meshwork_protocol::store::mailbox::{MailRecord, PeekSignals, ReadMailbox, Source};
 use tokio_postgres::Row;
 
 use super::reads::Read;
@@ -14,6 +14,23 @@ const MAILBOX: &str = "
         SELECT DISTINCT ON (source, id) source, id, at_ms, seq, meshwork.is_pending(m) FROM meshwork.mail m
         WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
     ) m ORDER BY m.is_pending DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
+
+/// Omits the duplicates of a received signal, which no wait gets.
+const UNREAD: &str = "
+    SELECT m.payload FROM meshwork.mail m
+    WHERE m.job = $1 AND m.source = $2 AND NOT m.is_read AND m.payload IS NOT NULL AND NOT EXISTS (
+        SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, m.job, m.source, m.id) AND r.is_read OFFSET 0
+    ) ORDER BY m.seq DESC LIMIT {CHECKED_SIGNALS_MAX}";
+
+impl Read for PeekSignals {
+    fn query(&self) -> Step<'_> {
+        step!(UNREAD, uuid(&self.job), self.source.0.as_str())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<String>, RowError> {
+        rows.iter().map(|row| row.try_get::<_, String>(0).map_err(RowError::from)).collect()
+    }
+}
 
 impl Read for ReadMailbox {
     fn query(&self) -> Step<'_> {

@@ -80,7 +80,7 @@ use meshwork_protocol::store::census::{
 };
 use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::limits::CLAIM_MAX;
-use meshwork_protocol::store::mailbox::{PostSignal, ReadMailbox};
+use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
@@ -292,7 +292,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     // These follow the changes that the node sent before them.

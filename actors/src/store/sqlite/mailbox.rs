@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::store::limits::LISTED_MAIL_MAX;
+use meshwork_protocol::store::limits::{CHECKED_SIGNALS_MAX, LISTED_MAIL_MAX};
 use meshwork_protocol::store::mailbox::{
-    Arrival, MailRecord, ReadMailbox, Receiver, Source, answer_values, first_ready,
+    Arrival, MailRecord, PeekSignals, ReadMailbox, Receiver, Source, answer_values, first_ready,
 };
 use rusqlite::{OptionalExtension, Row};
 
@@ -14,6 +14,11 @@ use super::database::Tx;
 use super::duplicates::or_holder;
 use super::operation::{Operation, Precedence, Reply};
 
+const UNREAD: &str = "
+    SELECT payload FROM meshwork_mail WHERE seq IN (
+        SELECT m.seq FROM jobs j CROSS JOIN meshwork_mail m ON m.job = j.seq
+        WHERE j.id = ?1 AND m.source = ?2 AND m.is_read = 0 ORDER BY m.seq DESC LIMIT ?3
+    ) AND payload IS NOT NULL ORDER BY seq DESC";
 const BY_ID: &str = "
     SELECT s.seq, j.id, s.finished_ms IS NOT NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
@@ -132,6 +137,17 @@ pub(super) fn find(tx: &Tx<'_>, job: &Receiver) -> rusqlite::Result<Option<(i64,
 
 pub(super) fn remove_entry(tx: &Tx<'_>, entry: i64) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(REMOVE)?.execute([entry]).map(drop)
+}
+
+impl Operation for PeekSignals {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(UNREAD)?;
+        let params = (self.job.as_bytes(), self.source.0.as_str(), CHECKED_SIGNALS_MAX as i64);
+        let payloads = read.query_map(params, |row| row.get::<_, String>(0))?;
+        payloads.collect::<rusqlite::Result<_>>().map(Ok)
+    }
 }
 
 impl Operation for ReadMailbox {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::order::Entry;
 use super::places;
@@ -101,6 +102,8 @@ impl Gathering {
         // Other jobs may be waiting for its places under mesh-wide limits.
         let wait =
             places::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
+        // Only the store knows how much time an expiring job has left.
+        let wait = if spec.terms.expires.is_some() { Duration::ZERO } else { wait };
         let empty = Chunk {
             kind,
             jobs: Vec::new(),
@@ -119,6 +122,32 @@ impl Gathering {
         } else {
             self.make_due_by(now + wait, number);
         }
+    }
+
+    /// Makes the open chunks of a tenant due if they alone reach its concurrency `limit`, because no
+    /// running job can then free a place for them.
+    pub(super) fn make_due_at_limit(&mut self, now: Instant, tenant: &Tenant, limit: usize) {
+        let open = self.open.iter().filter(|(kind, _)| kind.0 == *tenant);
+        let numbers: Vec<u64> = open.map(|(_, number)| *number).collect();
+        if numbers.iter().map(|number| self.chunks[number].jobs.len()).sum::<usize>() >= limit {
+            for number in numbers {
+                self.make_due_by(now, number);
+            }
+        }
+    }
+
+    /// Returns the jobs that hold places of mesh-wide limits, and the earliest time at which each may
+    /// have to give them up. A chunk that was not due so far can become due from `now` on.
+    pub(super) fn place_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
+        let mut deadlines = BTreeMap::new();
+        for chunk in self.chunks.values() {
+            let due_at = if chunk.due_at <= self.now { chunk.due_at } else { now };
+            deadlines.extend(chunk.jobs.iter().filter_map(|it| {
+                let wait = places::wait_max(it.job.permit)?;
+                Some((it.job.spec.id, due_at.max(it.queued_at) + wait))
+            }));
+        }
+        deadlines
     }
 
     fn close(&mut self, now: Instant, number: u64) {

@@ -584,7 +584,7 @@ impl Deque {
 impl Deque {
     /// Charges the limits that count each job of a chunk.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
-        self.gates.join_chunk(now, job);
+        self.gates.enter(now, &job.tenant, &job.handler);
         self.leave_room(&job.tenant);
         self.follow_gates();
     }
@@ -592,12 +592,13 @@ impl Deque {
     /// Notes that a job has left a chunk without freeing a slot.
     pub(super) fn leave_chunk(&mut self, now: Instant, job: &JobSpec) {
         self.popped.remove(&job.id);
-        self.gates.leave_chunk(now, job);
+        self.gates.leave(now, &job.tenant, &job.handler);
+        self.follow_gates();
     }
 
     /// Whether the tenant and the queue of a chunk's job may take another slot.
     pub(super) fn has_slot_for(&self, job: &JobSpec) -> bool {
-        self.gates.has_slot_for(job) && !self.must_leave_room(&job.tenant)
+        self.gates.is_open_in(job.terms.queue.as_ref()) && !self.must_leave_room(&job.tenant)
     }
 
     /// Charges for the slot of a chunk that goes to the executor, in the name of its last job.
@@ -607,7 +608,7 @@ impl Deque {
         let next = self.tenants.next(&self.gates).map(|(tenant, _)| self.shares.position(tenant));
         let is_turn = next.is_none_or(|next| self.shares.position(&last.tenant) <= next);
         self.shares.start(last.id, &last.tenant, is_turn);
-        self.gates.start_chunk(now, last);
+        self.gates.enter_queue(now, last.terms.queue.as_ref());
         self.leave_room(&last.tenant);
         self.follow_gates();
         self.popped.extend(jobs.iter().map(|it| it.job.spec.id));

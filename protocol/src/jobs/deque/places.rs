@@ -91,7 +91,12 @@ impl Places {
 
     /// Sets the timer for jobs that are in the deque.
     pub(super) fn watch<'a>(&mut self, entries: impl IntoIterator<Item = &'a Entry>) {
-        self.check_at = entries.into_iter().filter_map(deadline).chain(self.check_at).min();
+        self.check_by(entries.into_iter().filter_map(deadline));
+    }
+
+    /// Sets the timer for these deadlines.
+    pub(super) fn check_by(&mut self, deadlines: impl Iterator<Item = Instant>) {
+        self.check_at = deadlines.chain(self.check_at).min();
     }
 
     /// Returns `true` if a queued job may have passed its [`deadline`]. The others must be watched again.

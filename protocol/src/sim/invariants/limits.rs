@@ -21,15 +21,14 @@ impl Invariant for Limits {
             return Ok(());
         };
         let (sharing, mut running) = (jobs.sharing(), BTreeMap::<_, u32>::new());
-        for (spec, has_slot) in jobs.running_jobs() {
+        for (spec, _) in jobs.running_jobs() {
             let of_tenant = sharing.tenants.of(&spec.tenant).limits().concurrency;
             let of_handler = sharing.handlers.get(&spec.handler).and_then(|it| it.concurrency);
-            for (whose, most, counts) in [
-                (spec.tenant.as_str(), of_tenant, has_slot),
-                (spec.handler.as_str(), of_handler, true),
-            ] {
+            for (whose, most) in
+                [(spec.tenant.as_str(), of_tenant), (spec.handler.as_str(), of_handler)]
+            {
                 let count = running.entry(whose).or_default();
-                *count += u32::from(counts);
+                *count += 1;
                 if most.is_some_and(|most| *count > most) {
                     return Err(format!("{count} handlers of `{whose}` run, {most:?} may"));
                 }

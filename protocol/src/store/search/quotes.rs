@@ -2,11 +2,10 @@
 //! hide it. The leads contain no character that is special in a regular expression.
 
 /// The words that precede serde's message in the errors for arguments, step results, signals and states.
-const LEADS: [&str; 7] = [
+const LEADS: [&str; 6] = [
     "failed to decode the arguments: ",
     "cannot be decoded as ",
     "cannot be decoded: ",
-    "JSON changes its arguments: ",
     "cannot be read back from its own JSON: ",
     "its messages wait for a node that can: ",
     "cannot be written as JSON and read back: ",

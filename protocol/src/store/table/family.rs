@@ -155,6 +155,7 @@ impl Apply<ReadKin> for JobTable {
         let undo_keys = row.mail.registered().filter_map(|(_, it)| it.spec.terms.serial.as_deref());
         Ok(Kin {
             parent: self.entry_of(row).map(|(parent, ..)| self.rows[&parent].spec.id),
+            is_attached: self.entry_of(row).is_some_and(|(.., it)| it.attached().is_some()),
             key: key.map(|(tenant, key)| (tenant.to_string(), key.to_string())),
             undo_keys: undo_keys.map(Into::into).collect(),
         })

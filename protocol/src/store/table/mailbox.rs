@@ -7,9 +7,11 @@ use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::limits::{LISTED_MAIL_MAX, MAIL_NOTICES_MAX, UNREAD_SIGNALS_MAX};
+use crate::store::limits::{
+    CHECKED_SIGNALS_MAX, LISTED_MAIL_MAX, MAIL_NOTICES_MAX, UNREAD_SIGNALS_MAX,
+};
 use crate::store::mailbox::{
-    MailRecord, PostSignal, Posted, ReadMailbox, Receiver, Source, first_ready,
+    MailRecord, PeekSignals, PostSignal, Posted, ReadMailbox, Receiver, Source, first_ready,
 };
 use crate::store::requests::{Insert, NewJob};
 
@@ -137,6 +139,17 @@ impl JobTable {
 impl Apply<PostSignal> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &PostSignal) -> StoreResult<Posted> {
         self.post_signal(now, m, UNREAD_SIGNALS_MAX)
+    }
+}
+
+impl Apply<PeekSignals> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &PeekSignals) -> StoreResult<Vec<String>> {
+        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
+            return Ok(Vec::new());
+        };
+        let unread = row.mail.numbers(|it| it.source == m.source && !it.is_read());
+        let payloads = unread.iter().rev().filter_map(|nth| row.mail.get(*nth)?.payload.as_deref());
+        Ok(payloads.take(CHECKED_SIGNALS_MAX).map(String::from).collect())
     }
 }
 

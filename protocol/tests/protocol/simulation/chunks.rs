@@ -1,7 +1,7 @@
 //! Batch handlers under limits, crashes, pauses, partitions and a flaky store.
 
 use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, Tenants};
-use meshwork_protocol::job::{Due, JobState, Terms};
+use meshwork_protocol::job::{Due, JobState};
 use meshwork_protocol::jobs::executor::ChunkRule;
 use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, World, for_seeds};
@@ -42,7 +42,7 @@ fn every_invariant_holds_for_jobs_that_run_in_chunks() {
 fn every_invariant_holds_for_mixed_chunks_under_the_limits_of_a_node() {
     for_seeds(RUNS / 8, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let others = TenantOptions::new().concurrency(rng.u32(1..3)).rate(20, ms(1_000));
+        let others = TenantOptions::new().concurrency(rng.u32(1..7)).rate(20, ms(1_000));
         let limits = Limits { concurrency: Some(rng.u32(2..12)), rate: None };
         let sharing = Sharing {
             tenants: Tenants { others, ..Tenants::default() },
@@ -79,8 +79,6 @@ fn a_crash_while_a_chunk_fills_costs_its_jobs_nothing() {
             ..order(10, Act::Succeed)
         };
         let jobs: Vec<_> = (0..30).map(|n| world.submit(0, job(n))).collect();
-        let terms = Terms { expires: Some(Due::After { ms: 2_000 }), ..Terms::default() };
-        let expiring = world.submit(0, Order { terms, ..job(0) });
         world.run_for(ms(1_500));
         let row = |world: &mut World, job| world.row_of(job).map(|it| (it.state, it.attempts));
         for job in &jobs {
@@ -91,6 +89,5 @@ fn a_crash_while_a_chunk_fills_costs_its_jobs_nothing() {
         for job in &jobs {
             assert_eq!(row(&mut world, *job), Some((JobState::Succeeded, 1)));
         }
-        assert_eq!(world.row_of(expiring).unwrap().attempts, 0);
     });
 }

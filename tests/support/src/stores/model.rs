@@ -636,8 +636,11 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Save(m) => {
             let job = m.claim.job;
-            let _saved =
-                (both!(m), both!(mailbox::ReadMailbox { job }), both!(runs::ReadFlow { job }));
+            let _saved = (both!(m), both!(runs::ReadFlow { job }));
+            let mail = both!(mailbox::ReadMailbox { job });
+            for entry in mail.iter().flatten().filter(|it| it.source.signal_name().is_some()) {
+                let _unread = both!(mailbox::PeekSignals { job, source: entry.source.clone() });
+            }
             let _kin = both!(kin::ReadKin { job });
             gives_nothing!(ReadSteps::all(job))
         }

@@ -117,6 +117,7 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "RIVALS_MAX" => &limits::RIVALS_MAX,
         "SETTLE_MAX" => &limits::SETTLE_MAX,
         "TOKEN_BATCH_US" => &limits::TOKEN_BATCH_US,
+        "CHECKED_SIGNALS_MAX" => &limits::CHECKED_SIGNALS_MAX,
         "LISTED_MAIL_MAX" => &limits::LISTED_MAIL_MAX,
         "SIGNAL_BYTES_MAX" => &limits::SIGNAL_BYTES_MAX,
         "UNREAD_SIGNALS_MAX" => &limits::UNREAD_SIGNALS_MAX,

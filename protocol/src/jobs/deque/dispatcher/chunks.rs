@@ -38,7 +38,11 @@ impl Dispatcher {
         self.observe_wait(now, &entry);
         self.deque.join_chunk(now, &entry.job.spec);
         let limited = self.deque.limited(&entry.job.spec);
+        let tenant = entry.job.spec.tenant.clone();
         self.gathering.add(now, entry, limited);
+        if let Some(limit) = self.deque.gates().reached_concurrency(&tenant) {
+            self.gathering.make_due_at_limit(now, &tenant, limit as usize);
+        }
     }
 
     /// Iterates over the chunks that need only a credit.

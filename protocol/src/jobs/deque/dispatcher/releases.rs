@@ -129,9 +129,14 @@ impl Dispatcher {
 
     /// Releases the jobs that have held places of mesh-wide limits for too long.
     pub(super) fn release_overdue(&mut self, now: Instant) {
-        let is_overdue = |entry: &Entry| places::deadline(entry).is_some_and(|at| at <= now);
-        let entries = self.deque.take_where(is_overdue);
+        let gathered = self.gathering.place_deadlines(now);
+        let is_overdue = |entry: &Entry| {
+            let in_chunk = gathered.get(&entry.job.spec.id).copied();
+            in_chunk.or_else(|| places::deadline(entry)).is_some_and(|at| at <= now)
+        };
+        let entries = take_where(now, &mut self.deque, &mut self.gathering, is_overdue);
         self.release(now, all(entries, Reason::NoSlot));
+        self.places.check_by(gathered.into_values().filter(|at| *at > now));
         self.places.watch(self.deque.entries());
     }
 

@@ -66,11 +66,9 @@ fn neither_an_insert_nor_a_claim_starts_a_job_that_waits_for_a_chunk() {
 }
 
 #[test]
-fn a_chunk_takes_one_slot_of_its_node_queue_and_tenant_and_none_while_it_fills() {
+fn a_chunk_takes_one_slot_of_its_node_and_queue_and_none_while_it_fills() {
     let queue = Sharing { queues: [(None, 1)].into(), ..Sharing::default() };
-    for (slots, sharing) in
-        [(1, Sharing::default()), (4, queue), (4, tenants(TenantOptions::new().concurrency(1)))]
-    {
+    for (slots, sharing) in [(1, Sharing::default()), (4, queue)] {
         let mut it = batching(slots, 100, sharing);
         assert_eq!(feed(&mut it, 0, (1..=4).map(job)), "[1, 2, 3]");
         [3, 1].into_iter().for_each(|n| leave_chunk(&mut it, n, None));
@@ -89,11 +87,13 @@ fn a_chunk_takes_one_slot_of_its_node_queue_and_tenant_and_none_while_it_fills()
 }
 
 #[test]
-fn rates_and_the_concurrency_of_a_handler_count_jobs() {
-    let mut it = batching(4, 100, concurrency(2));
-    assert_eq!(feed(&mut it, 0, (1..=6).map(job)), "[1, 2]");
-    leave_chunk(&mut it, 1, None);
-    assert_eq!(feed(&mut it, 100, []), "[3]");
+fn rates_and_concurrency_limits_count_jobs() {
+    for sharing in [concurrency(2), tenants(TenantOptions::new().concurrency(2))] {
+        let mut it = batching(4, 100, sharing);
+        assert_eq!(feed(&mut it, 0, (1..=6).map(job)), "[1, 2]");
+        leave_chunk(&mut it, 1, None);
+        assert_eq!([99, 100].map(|ms| feed(&mut it, ms, [])), ["", "[3]"]);
+    }
 
     let mut it = batching(4, 100, tenants(TenantOptions::new().rate(4, Duration::from_secs(60))));
     assert_eq!(feed(&mut it, 0, (1..=6).map(job)), "[1, 2, 3]");
@@ -153,5 +153,34 @@ fn the_oldest_chunk_starts_early_when_too_many_jobs_are_gathered() {
     for n in 1..=GATHERED_MAX as u64 {
         let started = feed(&mut it, 0, [claimed(of(n, &format!("t{n}")), 1)]);
         assert_eq!(started, if n == GATHERED_MAX as u64 { "[1]" } else { "" });
+    }
+}
+
+#[test]
+fn chunks_that_together_reach_the_limit_of_their_tenant_are_due() {
+    let rule = ChunkRule { max_jobs: 3, max_wait: Duration::from_secs(9) };
+    let it = batching(4, 0, tenants(TenantOptions::new().concurrency(2)));
+    let mut it = it.with_chunks(["digest", "plain"].map(|name| (handler(name), rule)).into());
+    assert_eq!(feed(&mut it, 0, [job(1), plain(2, 0), job(3)]), "[1] [2]");
+}
+
+#[test]
+fn a_job_with_an_expiry_makes_its_chunk_due() {
+    let mut it = batching(1, 9_000, Sharing::default());
+    let terms = Terms { expires: Some(Due::After { ms: 500 }), ..Terms::default() };
+    assert_eq!(feed(&mut it, 0, [job(1), claimed(JobSpec { terms, ..spec(2) }, 1)]), "[1, 2]");
+}
+
+#[test]
+fn a_due_chunk_without_a_slot_gives_up_the_places_of_a_limit() {
+    for (permit, wait_ms, ms) in [(Permit::Scarce, 100, 350), (Permit::Spare, 9_000, 2_000)] {
+        let mut it = batching(1, wait_ms, Sharing::default());
+        assert_eq!(feed(&mut it, 0, [job(1), ClaimedJob { permit, ..job(2) }]), "");
+        assert_eq!(feed(&mut it, 0, [plain(3, 0)]), "3");
+        let released_at = (1..=ms).find(|ms| {
+            it.handle_timeout(at_ms(*ms));
+            effects(&mut it).iter().any(|effect| matches!(effect, Effect::Release(_)))
+        });
+        assert_eq!((released_at, it.knows(&id(1)), it.knows(&id(2))), (Some(ms), true, false));
     }
 }
