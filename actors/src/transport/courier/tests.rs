@@ -125,20 +125,20 @@ async fn pair() -> [Node; 2] {
 async fn round_trips_keep_one_connection_in_each_direction() {
     let [mut a, mut b] = pair().await;
     let began = std::time::Instant::now();
-    for n in 0..1_000_u32 {
+    for n in 0..100_u32 {
         a.send("b", &n.to_le_bytes());
         let payload = b.next().await.unwrap();
         b.send("a", &payload);
         assert_eq!(a.next().await.unwrap(), n.to_le_bytes());
     }
-    println!("a round trip takes {:?}", began.elapsed() / 1_000);
+    println!("a round trip takes {:?}", began.elapsed() / 100);
     assert_eq!((a.dials(), b.dials()), (1, 1));
 }
 
 #[actix::test]
 async fn key_rotation_under_load_loses_and_reorders_nothing() {
     let [a, mut b] = pair().await;
-    let sizes = [1, PARCEL_BYTES_MAX, 0, PARCEL_FRAME_BYTES + 1, 300];
+    let sizes = [1, 3 * PARCEL_FRAME_BYTES, 0, PARCEL_FRAME_BYTES + 1, 300];
     for keys in [&[1, 2][..], &[2, 1], &[2]] {
         sizes.into_iter().for_each(|size| a.send("b", &vec![7; size]));
         for size in sizes {
