@@ -360,6 +360,7 @@ impl Host {
                 break;
             }
         }
+        debug_assert!(!self.is_idle() || (self.seats.is_empty() && self.call_units.0 == 0));
         self.send_batches();
         if self.is_open() {
             self.claim();

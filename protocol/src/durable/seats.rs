@@ -58,6 +58,11 @@ impl Seats {
         &self.gates
     }
 
+    /// Returns `true` if no actor has a seat or waits for one.
+    pub(super) fn is_empty(&self) -> bool {
+        self.taken == 0 && self.waiting.is_empty()
+    }
+
     /// Returns the lane of a turn whose first message is `first`, or is not known yet.
     pub(super) fn lane(&self, tenant: &Tenant, actor: &Arc<str>, first: Option<&JobSpec>) -> Lane {
         let is_limited = |job: &&JobSpec| {

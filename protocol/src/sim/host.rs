@@ -10,7 +10,7 @@ use crate::member::{Member, MemberState};
 use crate::membership::MembershipEvent;
 use crate::schedule::Definition;
 use crate::sim::clock::Clock;
-use crate::sim::jobs::{Kind, Part};
+use crate::sim::jobs::{Kind, Part, Version};
 use crate::sim::machines::{Input, Machines};
 use crate::store::QueueSet;
 use crate::time::Instant;
@@ -24,6 +24,7 @@ pub(super) struct LastArrivals {
     pub(super) between: BTreeMap<(Part, Part), Instant>,
     pub(super) to_store: BTreeMap<Part, Instant>,
     pub(super) from_store: BTreeMap<Part, Instant>,
+    pub(super) from_peers: BTreeMap<HostIx, Instant>,
 }
 
 /// How a host ended by its own will.
@@ -46,6 +47,8 @@ pub struct Host {
     pub seeds: Vec<String>,
     /// The kinds of job that a process started now runs.
     pub kinds: Vec<Kind>,
+    /// The code of the actors of a process started now. `None` if it has no host for them.
+    pub(super) actors: Option<Version>,
     /// The schedules that a process started now declares. `None` if it runs no scheduler.
     pub(super) schedules: Option<Vec<Definition>>,
     /// The queues that a process started now is restricted to, if any.
@@ -115,6 +118,7 @@ impl Host {
             addr,
             seeds,
             kinds,
+            actors: None,
             schedules: None,
             queues: QueueSet::new(),
             machines: None,

@@ -33,6 +33,6 @@ pub use host::{End, Host, HostIx};
 pub use machines::{Input, Machines, Output, Waiter};
 pub use network::{Faults, Network};
 pub use run::{RUNS, for_seeds};
-pub use state::{Order, StealStep, Wanted};
+pub use state::{Order, Path, StealStep, Wanted};
 pub use store::{Applied, Change, Sabotage, StoreFaults};
 pub use world::{Invariant, Step, Swap, World};

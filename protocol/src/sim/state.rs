@@ -12,7 +12,7 @@ use crate::jobs::steal::AskError;
 use crate::membership::members::DialError;
 use crate::schedule;
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Act, Call, JobsConfig, Kind, Play};
+use crate::sim::jobs::{Act, Call, Deed, JobsConfig, Kind, Play};
 use crate::sim::machines::{Input, Waiter};
 use crate::sim::store::StoreParty;
 use crate::time::Instant;
@@ -221,6 +221,15 @@ pub(super) enum ClientEvent {
     Tick(HostIx, JobId),
 }
 
+/// How a client sends a message to an actor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// Through the node's host.
+    Call,
+    /// Through the store, like a job.
+    Enqueue,
+}
+
 /// A process of a host.
 pub(super) type Process = (HostIx, u64);
 
@@ -243,6 +252,10 @@ pub struct Wanted {
     pub begun: Option<Instant>,
     /// The host on which its handler was first polled.
     pub begun_on: Option<HostIx>,
+    /// How it is sent and what it does, if it is a message to an actor.
+    pub message: Option<(Path, Deed)>,
+    /// When it was first submitted.
+    pub sent: Instant,
     pub(super) due: Due,
     pub(super) submitted: Option<Process>,
     pub(super) awaited: Option<(Process, WaiterId)>,

@@ -5,13 +5,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::durable::host;
 use crate::id::{JobId, StoreId};
 use crate::job::{Claim, ClaimedJob, JobSpec};
 use crate::jobs::audit::Audit;
 use crate::jobs::executor;
 use crate::jobs::{deque, lease, outcomes};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, Reply, ToDeque, ToHandler, ToStealer};
+use crate::sim::jobs::{Call, Message, Reply, ToActors, ToDeque, ToHandler, ToStealer};
 use crate::store::mailbox::Tie;
 use crate::store::{
     Apply, ClaimAndReport, CrashRule, Inserted, JobTable, LeaseRow, Leases, ReadSteps, Release,
@@ -103,16 +104,17 @@ pub struct Applied {
 }
 
 impl Applied {
+    /// Returns `true` if the request has a turn that fires or voids the timer `job`.
+    pub(super) fn ends_timer(&self, job: &JobId) -> bool {
+        let mut turns = self.call.turns().iter();
+        turns.any(|it| it.voids.contains(job) || it.fires.iter().any(|(timer, _)| timer == job))
+    }
+
     /// Returns the jobs that the request created, in the order of their inserts.
     pub(super) fn inserted(&self) -> Vec<&JobSpec> {
         let created = self.changes.iter().filter(|change| change.before.is_none());
         let mut created: BTreeSet<JobId> = created.map(|change| change.job).collect();
-        self.call
-            .new_jobs()
-            .iter()
-            .map(|job| &*job.spec)
-            .filter(|spec| created.remove(&spec.id))
-            .collect()
+        self.call.new_specs().map(|spec| &**spec).filter(|spec| created.remove(&spec.id)).collect()
     }
 }
 
@@ -132,6 +134,8 @@ pub(super) struct StoreParty {
     pub(super) token_floor: u64,
     /// The jobs whose inserts a failover has lost.
     pub(super) rolled_back: BTreeSet<JobId>,
+    /// The messages and timers of actors.
+    pub(super) hosted: BTreeMap<JobId, Arc<JobSpec>>,
     /// From when handlers have to obey the current mesh-wide limits.
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
@@ -175,6 +179,7 @@ impl StoreParty {
             standby: None,
             token_floor: 0,
             rolled_back: BTreeSet::new(),
+            hosted: BTreeMap::new(),
             limits_apply_at: Instant::ZERO,
             tied: BTreeMap::new(),
             past_steps: BTreeMap::new(),
@@ -241,9 +246,12 @@ impl StoreParty {
         }
         let flow = if let Call::Continue(.., it) = &call { Some(it.claim.job) } else { None };
         let steps = flow.and_then(|flow| self.table.apply(now, &ReadSteps::all(flow)).ok());
-        for new in call.new_jobs() {
+        for new in call.new_specs() {
+            if new.is_message() || new.is_timer() {
+                self.hosted.insert(new.id, new.clone());
+            }
             let position = self.rows.len();
-            self.rows.entry(new.spec.id).or_insert((position, None));
+            self.rows.entry(new.id).or_insert((position, None));
         }
         let leases = self.table.apply(now, &Leases).unwrap_or_default();
         let sabotaged = self.sabotage.and_then(|sabotage| self.sabotaged(sabotage, &call));
@@ -426,6 +434,9 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             let (asked, answer) = (request.jobs.clone(), store.ask(request));
             Message::Outcomes(outcomes::Input::LookedUp { asked, answer })
         }
+        Call::Host(request) => Message::Actors(ToActors::Input(
+            host::Input::Response(answer_host(store, request)).into(),
+        )),
         Call::Retire(request) => {
             let _ = store.ask(request);
             return None;
@@ -435,4 +446,19 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             Message::Outcomes(outcomes::Input::Cancelled(store.ask(request).ok()?))
         }
     })
+}
+
+fn answer_host(store: &mut Visit<'_>, request: &host::Request) -> host::Response {
+    use host::{Request, Response};
+    match request {
+        Request::Open(it) => Response::Open(store.ask(it)),
+        Request::Close(it) => Response::Close(store.ask(it)),
+        Request::Start(it) => Response::Start(store.ask(it)),
+        Request::Finish(it) => Response::Finish(store.ask(it)),
+        Request::Release(it) => Response::Release(store.ask(it)),
+        Request::Look(it) => Response::Look(store.ask(it)),
+        Request::Route(it) => Response::Route(store.ask(it)),
+        Request::Insert(number, it) => Response::Insert(*number, store.ask(it)),
+        Request::Claim(it) => Response::Claim(store.ask(&ClaimAndReport(it.clone()))),
+    }
 }

@@ -190,9 +190,11 @@ impl Host {
         self.answer(actor, turn);
         self.free_place(actor);
         self.end_turn(actor);
+        // Only this node knows that the next messages need a turn each.
+        let may_move = actor.mailbox.is_empty() && actor.known.alone == 0;
         match has_more.then(|| self.host_of(&first.spec)) {
             // Calls go to the owner, and would all have to be stored while the actor is busy here.
-            Some(Some(owner)) if owner != self.owner.node && actor.mailbox.is_empty() => {
+            Some(Some(owner)) if owner != self.owner.node && may_move => {
                 self.effects.push_back(Effect::Send(
                     owner,
                     Frame::Stored(turn.key.tenant.clone(), turn.key.key.clone()),

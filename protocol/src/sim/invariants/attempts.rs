@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::durable::host::Request;
 use crate::id::JobId;
 use crate::job::{Disposition, JobState};
 use crate::sim::jobs::{Call, Output as JobsOutput, Turn};
@@ -51,7 +52,7 @@ impl Invariant for Attempts {
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
         let gives_up = match &applied.call {
-            Call::Finish(_, finish) => {
+            Call::Finish(_, finish) | Call::Host(Request::Finish(finish)) => {
                 let given_up = |d: &Disposition| {
                     matches!(d, Disposition::GivenUp { .. } | Disposition::Snoozed { .. })
                 };

@@ -1,8 +1,13 @@
 //! Checks that a crash is never charged to a job that ran alongside another job.
+//!
+//! Messages to actors run beside everything. A crash during several starts is therefore charged too, but
+//! only to a job or message that was also running in an earlier crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{JobId, NodeId};
+use crate::job::JobState;
+use crate::sim::jobs::Call;
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::{Step, World};
@@ -11,6 +16,8 @@ use crate::sim::world::{Step, World};
 pub(super) struct ChargedAlone {
     /// The jobs that each node ran when it was seen last.
     ran: BTreeMap<NodeId, Vec<JobId>>,
+    /// The jobs and messages that were running when a lease ended.
+    suspects: BTreeSet<JobId>,
 }
 
 impl Invariant for ChargedAlone {
@@ -37,17 +44,31 @@ impl Invariant for ChargedAlone {
         Ok(())
     }
 
-    fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        let started = applied
+            .changes
+            .iter()
+            .filter(|it| it.before.iter().any(|it| it.state == JobState::Running));
         for change in &applied.changes {
             let (Some(before), Some(after)) = (&change.before, &change.after) else { continue };
             let Some(node) = before.owner.as_ref().filter(|_| after.crashes > before.crashes)
             else {
                 continue;
             };
+            match self.suspects.contains(&change.job) {
+                true if world.with_jobs().store.hosted.contains_key(&change.job) => continue,
+                false if started.clone().count() > 1 => {
+                    return Err(format!("{} is charged, and was not the only start", change.job));
+                }
+                _ => {}
+            }
             let mut ran = self.ran.get(node).into_iter().flatten();
             if let Some(other) = ran.find(|job| **job != change.job) {
                 return Err(format!("{} is charged, and {other} ran beside it", change.job));
             }
+        }
+        if matches!(applied.call, Call::Reap(_) | Call::Register(_)) {
+            self.suspects.extend(started.map(|it| it.job));
         }
         Ok(())
     }

@@ -7,11 +7,14 @@
 //!   running nodes merely hold by a claim counts as free.
 //! - Jobs of a lower priority keep starting under one of its limits, and none of its own priority does.
 //!
+//! An actor's message needs no slot, only a host without limits of its own.
+//!
 //! After a fault, the time begins only when the mesh has had [`RECOVERY`] to notice it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::fair::Sharing;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, JobSpec};
 use crate::sim::host::HostIx;
@@ -68,6 +71,10 @@ fn jobs_of(world: &World, host: HostIx) -> Option<&Jobs> {
     world.hosts()[host].machines.as_ref()?.jobs.as_deref().filter(|_| !world.hosts()[host].leaving)
 }
 
+fn is_hosted(world: &World, job: &JobSpec) -> bool {
+    world.with_jobs().store.hosted.contains_key(&job.id)
+}
+
 impl DueJobsStart {
     fn follow(&mut self, Step { world, host, outputs }: &Step<'_>) {
         for output in *outputs {
@@ -76,7 +83,9 @@ impl DueJobsStart {
                 continue;
             }
             self.waiting.remove(&job.spec.id);
-            self.on_hosts.entry(*host).or_default().0.insert(job.spec.priority, world.now());
+            if !is_hosted(world, &job.spec) {
+                self.on_hosts.entry(*host).or_default().0.insert(job.spec.priority, world.now());
+            }
             for (scope, name, _) in world.limit_rules().gates(Names::of(&job.spec)) {
                 let begins = self.at_gates.entry((scope, name.into())).or_default();
                 begins.0.insert(job.spec.priority, world.now());
@@ -99,7 +108,9 @@ impl DueJobsStart {
         }
         self.processes = up;
         let mut before = std::mem::take(&mut self.waiting);
-        if now < self.recovered_at || self.free_since.is_empty() {
+        if now < self.recovered_at
+            || (self.free_since.is_empty() && world.with_jobs().store.hosted.is_empty())
+        {
             return Ok(());
         }
         let is_up = |node: &NodeId| self.processes.keys().any(|it| world.hosts()[*it].id == *node);
@@ -111,6 +122,14 @@ impl DueJobsStart {
                 jobs_of(world, **host).is_some_and(|node| node.would_start(job))
             };
             let free = self.free_since.iter().filter(could_run).min_by_key(|(_, since)| **since);
+            let could_host = |node: &Jobs| {
+                is_hosted(world, job)
+                    && node.handlers().runs(job)
+                    && *node.sharing() == Sharing::default()
+            };
+            let hosts =
+                self.processes.keys().filter(|it| jobs_of(world, **it).is_some_and(could_host));
+            let free = free.or_else(|| hosts.min().zip(Some(&Instant::ZERO)));
             let Some((&host, &free_since)) = free else { continue };
             let mut state =
                 before.remove(&job.id).unwrap_or(Waiting { since: now, ..<_>::default() });
@@ -135,7 +154,11 @@ impl DueJobsStart {
         let gates: Vec<_> = gates.filter_map(|(scope, begins)| Some((scope, begins?))).collect();
         let served = gates.iter().map(|(_, begins)| begins.last(job.priority..));
         let since = served.fold(state.since, Instant::max);
-        let on_host = self.on_hosts.get(&host).map(|begins| begins.last(job.priority..));
+        let on_host = self
+            .on_hosts
+            .get(&host)
+            .filter(|_| !is_hosted(world, job))
+            .map(|begins| begins.last(job.priority..));
         let idle_since = state.closed_at.into_iter().chain(on_host).fold(since, Instant::max);
         if idle_since + STARTS_WITHIN < world.now() {
             let row = world.standing_of(&job.id);

@@ -30,7 +30,9 @@ mod replays;
 mod serial;
 mod silence;
 mod ticks;
+mod timers;
 mod tokens_grow;
+mod turns;
 mod unique;
 mod unique_tokens;
 
@@ -63,7 +65,9 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<serial::SerialJobs>::default(),
         Box::<silence::Silence>::default(),
         Box::new(ticks::TicksOnce),
+        Box::<timers::TimersInOrder>::default(),
         Box::new(tokens_grow::TokensGrow),
+        Box::new(turns::LimitedTurns),
         Box::<unique::UniqueJobs>::default(),
         Box::<unique_tokens::UniqueTokens>::default(),
     ]

@@ -5,6 +5,7 @@
 //! each request independently of the code that implements it. See `store::requests` and invariant 1
 //! in `ARCHITECTURE.md`.
 
+use crate::durable::host::Request;
 use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, Disposition, JobState, Terms};
 use crate::sim::jobs::Call;
@@ -12,6 +13,7 @@ use crate::sim::store::{Applied, Change};
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
 use crate::store::mailbox::Tie;
+use crate::store::turns::StateKey;
 use crate::store::{LeaseRow, Standing};
 
 #[derive(Debug)]
@@ -26,6 +28,9 @@ impl Invariant for NoStaleWrite {
         let floor = world.with_jobs().store.token_floor;
         for change in &applied.changes {
             let Change { job, before, after } = change;
+            if is_in_turn(world, applied, change) {
+                continue;
+            }
             let Some(after) = after else { return Err(format!("{job} is gone")) };
             let allowed = match before {
                 _ if follows_parent(world, applied, change) => true,
@@ -54,7 +59,9 @@ impl Invariant for NoStaleWrite {
 }
 
 fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bool {
-    let Call::Insert(_, request) = &applied.call else { return false };
+    let (Call::Insert(_, request) | Call::Host(Request::Insert(_, request))) = &applied.call else {
+        return false;
+    };
     let Some(new) = request.jobs.iter().find(|new| new.spec.id == *job) else { return false };
     // What it depends on may have failed before.
     let has_failed = after.state == JobState::Cancelled
@@ -97,7 +104,7 @@ fn is_replaced(
 
 /// Whether a claim has parked a queued job for a mesh-wide limit.
 fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standing) -> bool {
-    matches!(applied.call, Call::Claim(_))
+    matches!(applied.call, Call::Claim(_) | Call::Host(Request::Claim(_)))
         && !world.limit_rules().is_empty()
         && matches!(after.state, JobState::Scheduled | JobState::Failed)
         && *before == Standing { state: JobState::Queued, ..after.clone() }
@@ -117,8 +124,10 @@ fn has_failed_with_another(before: &Standing, after: &Standing) -> bool {
 /// Whether the job may expire, and the request ends those that do: no other end comes of it then.
 fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> bool {
     world.terms_of(job).is_some_and(|terms| terms.expires.is_some())
-        && (matches!(applied.call, Call::Claim(_) | Call::Renew(..))
-            || takes_its_key(world, applied, job))
+        && (matches!(
+            applied.call,
+            Call::Claim(_) | Call::Host(Request::Claim(_)) | Call::Renew(..)
+        ) || takes_its_key(world, applied, job))
         && !matches!(before.state, JobState::Running | JobState::Succeeded | JobState::Dead)
         && applied.changes.iter().any(|change| {
             let is_over = |after: &Standing| after.state == JobState::Cancelled;
@@ -153,7 +162,7 @@ fn is_allowed(
     };
     let nobodys = matches!(before.state, JobState::Scheduled | JobState::Queued | JobState::Failed);
     match &applied.call {
-        Call::Claim(request) => {
+        Call::Claim(request) | Call::Host(Request::Claim(request)) => {
             let node = &request.owner.node;
             let claimed = becomes(JobState::Claimed, Some(node), 1);
             let runs = |change: &&Change| {
@@ -164,14 +173,16 @@ fn is_allowed(
             let is_due = becomes(JobState::Queued, None, 0);
             nobodys && live(&request.owner) && (claimed || started || is_due)
         }
-        Call::Start(_, request) => {
+        Call::Start(_, request) | Call::Host(Request::Start(request)) => {
             let node = &request.owner.node;
             // Or back to its queue, which is paused.
             holds(&request.claims, &request.owner)
                 && live(&request.owner)
                 && (becomes(JobState::Running, Some(node), 0) || becomes(JobState::Queued, None, 1))
         }
-        Call::Finish(_, request) | Call::Interrupt(request) => {
+        Call::Finish(_, request)
+        | Call::Interrupt(request)
+        | Call::Host(Request::Finish(request)) => {
             let claim = Claim { job: *job, token: before.token };
             let ends = [JobState::Succeeded, JobState::Failed, JobState::Dead, JobState::Cancelled];
             let fits = |it: &Disposition| {
@@ -204,7 +215,9 @@ fn is_allowed(
                 && live(&request.owner)
                 && becomes(JobState::Claimed, Some(&request.owner.node), 1)
         }
-        Call::Release(request) | Call::ReleaseOfDead(request) => {
+        Call::Release(request)
+        | Call::ReleaseOfDead(request)
+        | Call::Host(Request::Release(request)) => {
             holds(&request.claims, &request.owner) && becomes(JobState::Queued, None, 1)
         }
         Call::Unstart(_, request) => {
@@ -274,4 +287,54 @@ fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
         }
         _ => false,
     }
+}
+
+/// A turn changes only the messages and timers of its actor, and inserts only the jobs that it names. It
+/// needs a lease, and finishes nothing without its running leader.
+fn is_in_turn(world: &World, applied: &Applied, Change { job, before, after }: &Change) -> bool {
+    use JobState::{Cancelled, Claimed, Failed, Queued, Running, Scheduled, Succeeded};
+    let Some(spec) = world.with_jobs().store.hosted.get(job) else { return false };
+    let (owner, reads) = match &applied.call {
+        Call::Host(Request::Open(request)) => (&request.owner, &request.turns[..]),
+        Call::Host(Request::Close(request)) => (&request.owner, &[][..]),
+        _ => return false,
+    };
+    let is_of = |key: &StateKey| key.tenant == spec.tenant && spec.key.as_ref() == Some(&key.key);
+    let states = (before.as_ref().map(|it| it.state), after.as_ref().map(|it| it.state));
+    let is_own =
+        |row: &Option<Standing>| row.iter().any(|it| it.owner.as_ref() == Some(&owner.node));
+    let has_new_token = before.as_ref().map(|it| it.token) < after.as_ref().map(|it| it.token);
+    let is_read =
+        reads.iter().filter(|it| is_of(&it.key) && has_new_token).any(|read| match states {
+            (Some(Claimed), Some(Scheduled)) => spec.is_timer() && is_own(before),
+            (Some(Scheduled | Queued | Failed), Some(Claimed | Running)) => {
+                read.may_claim && spec.is_message() && is_own(after)
+            }
+            _ => false,
+        });
+    let has_led = |claim: &Claim| {
+        let rows = applied.changes.iter().filter(|it| it.job == claim.job && is_own(&it.before));
+        rows.flat_map(|it| &it.before).any(|it| it.state == Running && it.token == claim.token)
+    };
+    let mut turns =
+        applied.call.turns().iter().filter(|it| it.leader.iter().all(|it| has_led(&it.0)));
+    let is_written = turns.any(|turn| match states {
+        (None, Some(Scheduled | Queued)) => {
+            turn.fires.iter().map(|it| &it.1).chain(&turn.jobs).any(|it| it.spec.id == *job)
+        }
+        _ if !is_of(&turn.key) => false,
+        (None, Some(Succeeded)) => turn.calls.iter().any(|it| it.0.id == *job),
+        (Some(Running), Some(Succeeded)) => turn.leader.iter().any(|it| it.0.job == *job),
+        (Some(Scheduled), Some(Succeeded)) => {
+            turn.leader.is_some() && turn.followers.iter().any(|it| it.0 == *job)
+        }
+        (Some(Scheduled | Queued | Claimed), None) => spec.is_timer() && applied.ends_timer(job),
+        // A timer's message takes its place at the front.
+        (Some(Queued), Some(Scheduled)) => turn.fires.is_some(),
+        (Some(Claimed | Running), Some(Scheduled | Cancelled)) => {
+            turn.fires.is_some() && is_own(before) && has_new_token
+        }
+        _ => false,
+    });
+    is_live(&applied.leases, owner) && (is_read || is_written)
 }

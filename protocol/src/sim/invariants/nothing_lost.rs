@@ -28,7 +28,11 @@ impl Invariant for NothingLost {
     }
 
     fn check_store(&mut self, _: &World, applied: &Applied) -> Result<(), String> {
-        match applied.changes.iter().find(|change| change.after.is_none()) {
+        match applied
+            .changes
+            .iter()
+            .find(|change| change.after.is_none() && !applied.ends_timer(&change.job))
+        {
             Some(change) => Err(format!("{} is gone", change.job)),
             None => Ok(()),
         }

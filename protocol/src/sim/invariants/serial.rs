@@ -1,11 +1,11 @@
 //! Checks that jobs with the same serial key start in insertion order, each after the previous one
-//! has finished.
+//! has finished. The message of an actor's timer goes first, which `timers.rs` checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::{JobId, Tenant};
-use crate::job::JobState;
+use crate::job::{JobState, fired_origin};
 use crate::sim::store::Applied;
 use crate::sim::world::Invariant;
 use crate::sim::world::World;
@@ -33,10 +33,15 @@ impl Invariant for SerialJobs {
         for spec in applied.inserted() {
             let Some(key) = &spec.terms.serial else { continue };
             let key = (spec.tenant.clone(), key.clone());
-            self.jobs.entry(key).or_default().push(spec.id);
+            let jobs = self.jobs.entry(key).or_default();
+            jobs.insert(if spec.origin == fired_origin() { 0 } else { jobs.len() }, spec.id);
         }
         for change in &applied.changes {
-            let starts = |of: &crate::store::Standing| of.state == JobState::Running;
+            // The followers of a turn succeed without a start.
+            let may_follow = change.before.is_some() && !applied.call.turns().is_empty();
+            let starts = |of: &crate::store::Standing| {
+                of.state == JobState::Running || (may_follow && of.state == JobState::Succeeded)
+            };
             let jobs = self.jobs.values().find(|jobs| jobs.contains(&change.job));
             let Some(jobs) = jobs.filter(|_| change.after.as_ref().is_some_and(starts)) else {
                 continue;

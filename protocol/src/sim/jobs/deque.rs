@@ -2,6 +2,7 @@
 
 use super::{Call, Jobs, Message, Output, Part, Refused, Surrender};
 use super::{ToDeque, ToStealer};
+use crate::durable::host;
 use crate::id::JobId;
 use crate::job::JobSpec;
 use crate::jobs::deque::{Effect, Input, InsertAnswer, InsertBatch, Source};
@@ -97,7 +98,9 @@ impl Jobs {
                     self.post(Part::Deque, Message::Stealer(ToStealer::FindWork(permits)));
                 }
                 Effect::Send(node, body) => self.outputs.push_back(Output::Hint(node, body)),
-                Effect::Host(_) => {}
+                Effect::Host(tidings) => {
+                    self.post_to_host(Part::Deque, host::Input::Tidings(tidings))
+                }
                 Effect::Quarantine(change) => self.quarantine_changes.push(change),
                 Effect::Retake { offer, request } => self.ask(Call::Retake(offer, request)),
                 Effect::ReadHandlers(digest) => {

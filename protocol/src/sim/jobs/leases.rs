@@ -1,6 +1,7 @@
 //! Simulates the `LeaseKeeper` actor by routing the effects of its state machine.
 
 use super::{Call, Jobs, Lease, Message, Output, Part, ToDeque, ToStealer};
+use crate::durable::host;
 use crate::id::Owner;
 use crate::jobs::deque::Source;
 use crate::jobs::lease::Effect;
@@ -91,6 +92,7 @@ impl Jobs {
                     self.post(Part::Leases, Message::Deque(ToDeque::Input(push)));
                 }
                 Effect::Cancelled(claims) => {
+                    self.post_to_host(Part::Leases, host::Input::Cancelled(claims.clone()));
                     let cancelled = executor::Input::Cancelled(claims);
                     self.post(Part::Leases, Message::Executor(cancelled));
                 }

@@ -3,6 +3,9 @@
 //! A part corresponds to one production actor: its state machine and the code around it. Messages
 //! from one part to another are delayed but stay in order.
 
+use std::sync::Arc;
+
+use crate::durable::host;
 use crate::id::{JobId, Owner};
 use crate::job::JobSpec;
 use crate::jobs::audit::Audit;
@@ -13,6 +16,7 @@ use crate::jobs::{deque, lease, outcomes, steal};
 use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
+use crate::store::actors::CloseTurn;
 use crate::store::affinity::{Claimed, Route};
 use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::{
@@ -40,6 +44,8 @@ pub enum Part {
     Outcomes,
     /// The scheduler's task.
     Schedules,
+    /// `ActorHost`.
+    Actors,
 }
 
 /// A message to a part of a node.
@@ -65,6 +71,8 @@ pub enum Message {
     ClaimsOfDead(Release),
     /// To the collector of outcomes.
     Outcomes(outcomes::Input),
+    /// To the host of actors.
+    Actors(ToActors),
     /// To the scheduler.
     Schedules(schedule::messages::Input),
 }
@@ -83,8 +91,24 @@ impl Message {
             Self::Leases(_) | Self::ClaimsOfDead(_) => Part::Leases,
             Self::Outcomes(_) => Part::Outcomes,
             Self::Schedules(_) => Part::Schedules,
+            Self::Actors(_) => Part::Actors,
         }
     }
+}
+
+/// To the host of actors.
+#[derive(Clone, Debug)]
+pub enum ToActors {
+    /// A client calls an actor.
+    Call(Box<JobSpec>),
+    /// An input of its machine.
+    Input(Box<host::Input>),
+    /// The inputs of a batch are in, so their effects are carried out.
+    Flush,
+    /// An audit, or the cancellation of all handlers, on its way from the executor to the keeper of leases.
+    Leases(lease::Input),
+    /// The node begins to drain.
+    Drain,
 }
 
 /// To the deque.
@@ -232,6 +256,8 @@ pub enum Call {
     Lookup(Lookup),
     /// By a process that uses the node.
     Cancel(Cancel),
+    /// By the host of actors.
+    Host(host::Request),
 }
 
 impl Call {
@@ -265,16 +291,34 @@ impl Call {
             Self::Retire(_) => Part::Outside,
             Self::Lookup(_) => Part::Outcomes,
             Self::Cancel(_) => Part::Outside,
+            Self::Host(_) => Part::Actors,
         }
     }
 
-    /// Returns the jobs that the request may insert.
-    pub(crate) fn new_jobs(&self) -> &[crate::store::NewJob] {
+    /// Returns the jobs that the request may insert outside turns.
+    fn new_jobs(&self) -> &[crate::store::NewJob] {
         match self {
-            Self::Insert(_, insert) => &insert.jobs,
+            Self::Insert(_, insert) | Self::Host(host::Request::Insert(_, insert)) => &insert.jobs,
             Self::Step(_, _, step) => &step.jobs,
             _ => &[],
         }
+    }
+
+    /// Returns the turns of actors that the request may commit.
+    pub fn turns(&self) -> &[Arc<CloseTurn>] {
+        match self {
+            Self::Host(host::Request::Close(request)) => &request.turns,
+            _ => &[],
+        }
+    }
+
+    /// Returns all jobs that the request may insert, in order.
+    pub(crate) fn new_specs(&self) -> impl Iterator<Item = &Arc<JobSpec>> {
+        let of_turns = self.turns().iter().flat_map(|turn| {
+            let jobs = turn.fires.iter().map(|(_, message)| message).chain(&turn.jobs);
+            turn.calls.iter().map(|(call, _)| call).chain(jobs.map(|job| &job.spec))
+        });
+        self.new_jobs().iter().map(|job| &job.spec).chain(of_turns)
     }
 
     /// Whether the caller is built for an answer that says neither yes nor no.

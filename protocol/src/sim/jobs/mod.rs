@@ -6,12 +6,15 @@
 //! actors also share: the load, the lease deadline, and the snapshots of the member table and the
 //! hash ring.
 
+mod actor_host;
+mod actor_shard;
 mod deque;
 mod executor;
 mod family;
 mod flow;
 mod handlers;
 mod leases;
+mod ledger;
 mod messages;
 mod outcomes;
 pub(super) mod periodic;
@@ -50,6 +53,10 @@ use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender};
 use crate::wire::stream::Offer;
 
+pub use actor_host::Actors;
+pub(super) use ledger::Letter;
+pub use ledger::{Deed, Ledger, Receipt, Version};
+pub use messages::ToActors;
 pub(super) use messages::of_datagram;
 pub use messages::{
     Call, Message, Part, Reply, RequestId, StepBegan, Surrender, ToDeque, ToHandler, ToStealer,
@@ -98,6 +105,10 @@ pub enum Output {
     AskOfSchedules(schedule::messages::Call),
     /// A hint to a peer, by datagram.
     Hint(NodeId, Body),
+    /// A frame to the host of a peer's actors.
+    Frame(NodeId, crate::durable::Frame),
+    /// The result of a call that was never a stored message.
+    Answered(JobId, Arc<str>),
     /// A request to a victim: its number, the most jobs, the load of the thief.
     Steal(Member, u32, u32, Load),
     /// The answer to a thief.
@@ -144,6 +155,7 @@ pub struct Jobs {
     pub(super) executor: Executor,
     pub(super) leases: LeaseHolder,
     pub(super) outcomes: Outcomes,
+    pub(super) actors: Option<Box<Actors>>,
     /// `None` on a node that does not run schedules.
     scheduler: Option<Scheduler<periodic::Scripts>>,
     me: NodeId,
@@ -182,11 +194,19 @@ pub enum Kind {
     Rare,
     /// Only nodes that were deployed with it run it.
     New,
+    /// A message to a [`Ledger`]. Only nodes that were deployed with it run it.
+    Message,
+    /// A second handler of such messages.
+    OtherMessage,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Common, Self::Rare, Self::New];
+    pub const ALL: [Self; 5] =
+        [Self::Common, Self::Rare, Self::New, Self::Message, Self::OtherMessage];
+
+    /// The kinds that a host of actors runs.
+    pub const MESSAGES: [Self; 2] = [Self::Message, Self::OtherMessage];
 
     /// Its handler.
     pub(super) fn handler(self) -> HandlerName {
@@ -194,6 +214,8 @@ impl Kind {
             Self::Common => "common",
             Self::Rare => "rare",
             Self::New => "new",
+            Self::Message => "message",
+            Self::OtherMessage => "other-message",
         };
         HandlerName::new(name).expect("a valid name")
     }
@@ -232,6 +254,7 @@ impl Jobs {
             executor: Executor::new(executor),
             leases,
             outcomes: Outcomes::new(me.clone(), now),
+            actors: None,
             scheduler: None,
             now_ms: 0,
             lease,
@@ -262,8 +285,7 @@ impl Jobs {
                 self.executor.handle(now, input);
                 if cancels {
                     self.carry_executor(now);
-                    let cancelled = lease::Input::HandlersCancelled;
-                    self.post(Part::Executor, Message::Leases(cancelled));
+                    self.answer_leases(lease::Input::HandlersCancelled);
                 }
             }
             Message::ExecutorBatch(inputs) => {
@@ -273,12 +295,13 @@ impl Jobs {
             Message::Hint(job, digest) => self.runner.hint(now, job, digest),
             Message::AuditExecutor(mut audit) => {
                 self.executor.audit(&mut audit);
-                self.post(Part::Executor, Message::Leases(lease::Input::Audited(audit)));
+                self.answer_leases(lease::Input::Audited(audit));
             }
             Message::Leases(input) => self.leases.handle(now, input),
             Message::ClaimsOfDead(release) if release.claims.is_empty() => {}
             Message::ClaimsOfDead(release) => self.ask(Call::ReleaseOfDead(release)),
             Message::Outcomes(input) => self.outcomes.handle(now, input),
+            Message::Actors(message) => self.handle_actors(now, message),
             Message::Schedules(input) => self.handle_schedules(now, input),
         }
         self.carry(now);
@@ -306,6 +329,7 @@ impl Jobs {
         if let Some(scheduler) = &mut self.scheduler {
             scheduler.handle_timeout(now);
         }
+        self.wake_actors(now);
         self.poll_handlers(now);
         self.carry(now);
     }
@@ -320,6 +344,7 @@ impl Jobs {
             self.outcomes.poll_timeout(),
             self.scheduler.as_ref().and_then(Scheduler::poll_timeout),
             self.runner.poll_timeout(),
+            self.actors.as_deref().and_then(Actors::poll_timeout),
         ]
         .into_iter()
         .flatten()

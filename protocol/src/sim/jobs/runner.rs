@@ -15,7 +15,7 @@ use crate::time::Instant;
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(40);
 
 /// Time that a handler has to return once its job is cancelled.
-const CANCEL_GRACE: Duration = Duration::from_millis(100);
+pub(super) const CANCEL_GRACE: Duration = Duration::from_millis(100);
 
 /// One poll of one handler.
 #[derive(Clone, Debug)]

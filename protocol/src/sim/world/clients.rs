@@ -12,8 +12,8 @@ use crate::jobs::deque::{self, PendingInserts};
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::outcomes::{Answer, Input, WaiterId};
 use crate::sim::host::HostIx;
-use crate::sim::jobs::{Call, Message, Part, Refused, ToDeque};
-use crate::sim::state::{ClientEvent, JobsEvent, Order, Process, Wanted};
+use crate::sim::jobs::{Call, Deed, Letter, Message, Part, Refused, ToActors, ToDeque};
+use crate::sim::state::{ClientEvent, JobsEvent, Order, Path, Process, Wanted};
 use crate::store::runs::{ReadFlow, Rewind, Rewound};
 use crate::store::{Cancel, Insert, NewJob, Replay, StepRecord};
 
@@ -93,6 +93,17 @@ impl World {
     fn want(&mut self, order: Order, due: Due) -> JobId {
         let nth = self.with_jobs().clients.wanted.len() as u64 + 1;
         let job = JobId::from_parts(nth, [0; 10]);
+        self.want_as(job, order, due, None);
+        job
+    }
+
+    pub(super) fn want_as(
+        &mut self,
+        job: JobId,
+        order: Order,
+        due: Due,
+        message: Option<(Path, Deed)>,
+    ) {
         let wanted = Wanted {
             order,
             accepted: None,
@@ -102,12 +113,13 @@ impl World {
             told: 0,
             begun: None,
             begun_on: None,
+            message,
+            sent: self.now(),
             due,
             submitted: None,
             awaited: None,
         };
         self.with_jobs_mut().clients.wanted.insert(job, wanted);
-        job
     }
 
     /// Has the client of a job withdraw it, if nobody has it by then.
@@ -163,14 +175,18 @@ impl World {
         Some(&self.with_jobs().clients.wanted.get(job)?.order.terms)
     }
 
-    fn submit_at(&mut self, host: HostIx, job: JobId) {
+    pub(super) fn submit_at(&mut self, host: HostIx, job: JobId) {
         self.enqueue_at(host, job);
         self.schedule_jobs(RETRY_AFTER, JobsEvent::Client(ClientEvent::Look(job)));
     }
 
-    fn enqueue_at(&mut self, host: HostIx, job: JobId) {
+    pub(super) fn enqueue_at(&mut self, host: HostIx, job: JobId) {
         if let Some(spec) = self.spec(host, job) {
-            self.mail(host, Part::Outside, Message::Deque(ToDeque::Enqueue(spec)));
+            let message = match self.with_jobs().clients.wanted[&job].message {
+                Some((Path::Call, _)) => Message::Actors(ToActors::Call(spec.into())),
+                _ => Message::Deque(ToDeque::Enqueue(spec)),
+            };
+            self.mail(host, Part::Outside, message);
         }
     }
 
@@ -185,7 +201,10 @@ impl World {
         Some(JobSpec {
             id: job,
             handler,
-            arguments: order.play.arguments(),
+            arguments: match wanted.message.clone() {
+                Some((_, deed)) => Letter { play: order.play.arguments(), deed }.arguments(),
+                None => order.play.arguments(),
+            },
             key: order.key.as_deref().map(Arc::from),
             tenant: order.tenant.clone(),
             priority: order.priority,

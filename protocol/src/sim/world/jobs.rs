@@ -26,7 +26,7 @@ use crate::wire::datagram::{Body, Writer};
 const ORIGIN_MS: u64 = 1_700_000_000_000;
 
 /// Not before what was sent earlier by the same way.
-fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, way: K, at: Instant) -> Instant {
+pub(super) fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, way: K, at: Instant) -> Instant {
     let last = last.entry(way).or_default();
     *last = at.max(*last);
     *last
@@ -259,6 +259,9 @@ impl World {
         let config = self.with_jobs().config.clone();
         let handlers = handlers_of(&self.hosts[host].kinds, &self.hosts[host].queues);
         let mut jobs = Jobs::new(node, config, handlers, registered, now, seed);
+        if let Some(version) = self.hosts[host].actors {
+            jobs = jobs.with_actors(version, seed);
+        }
         if let Some(declared) = self.hosts[host].schedules.clone() {
             jobs.declare(now, declared, seed);
         }
@@ -395,6 +398,8 @@ impl World {
             Output::AskBoth(calls) => self.ask_store(host, *calls),
             Output::AskOfSchedules(call) => self.ask_of_schedules(host, call),
             Output::Hint(to, body) => self.hint(host, &to, body),
+            Output::Frame(to, frame) => self.send_to_host(host, &to, &frame),
+            Output::Answered(job, result) => self.answered(job, result),
             Output::Steal(victim, seq, max, load) => self.steal(host, &victim, seq, max, load),
             Output::Offer(request, offer) => self.offer(host, request, offer),
             Output::Settle(victim, offer, taken) => self.settle(host, &victim, offer, taken),

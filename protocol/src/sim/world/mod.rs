@@ -1,6 +1,7 @@
 //! The simulator's main loop, which owns the hosts and their clocks and delivers events between
 //! them.
 
+mod actors;
 mod clients;
 mod faults;
 mod jobs;

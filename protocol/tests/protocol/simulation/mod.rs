@@ -1,5 +1,7 @@
 //! Whole meshes in the simulator, on virtual time.
 
+mod actor_costs;
+mod actors;
 mod affinity;
 mod bad_nodes;
 mod chaos;

@@ -1,0 +1,82 @@
+//! Checks that an actor's timer never fires early, and keeps the order of its due time among the actor's
+//! timers and messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::id::JobId;
+use crate::job::{Due, JobSpec, JobState, fired_origin};
+use crate::sim::store::{Applied, Change};
+use crate::sim::world::{Invariant, World};
+
+#[derive(Debug, Default)]
+pub(super) struct TimersInOrder {
+    /// The due times of the unfinished timers and messages, by the store's monotonic clock.
+    due_ms: BTreeMap<JobId, u64>,
+    /// The messages that have lost a claim outside a turn. They may have begun, and so stay ahead.
+    attempted: BTreeSet<JobId>,
+}
+
+impl TimersInOrder {
+    /// Returns the unfinished timers and messages of the same actor that were due before `job`.
+    fn ahead<'a>(
+        &'a self,
+        world: &'a World,
+        job: &'a JobSpec,
+    ) -> impl Iterator<Item = &'a JobSpec> {
+        let earlier = self.due_ms.iter().filter(|(_, ms)| **ms < self.due_ms[&job.id]);
+        let earlier = earlier.map(|(id, _)| &*world.with_jobs().store.hosted[id]);
+        earlier.filter(|it| (&it.tenant, &it.key) == (&job.tenant, &job.key))
+    }
+}
+
+impl Invariant for TimersInOrder {
+    fn name(&self) -> &'static str {
+        "timers fire in the order of their due times"
+    }
+
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        let (hosted, now_ms) = (&world.with_jobs().store.hosted, world.store_time().steady_ms);
+        let changes = || applied.changes.iter().filter_map(|it| Some((it, hosted.get(&it.job)?)));
+        for (Change { job, before, after }, spec) in changes() {
+            let state = after.as_ref().map(|it| it.state);
+            let due_ms = *self.due_ms.entry(*job).or_insert_with(|| match spec.due {
+                Due::After { ms } => now_ms + ms,
+                // A call is inserted only after it has run.
+                _ if state == Some(JobState::Succeeded) => {
+                    let sent = world.with_jobs().clients.wanted[job].sent;
+                    now_ms - world.now().as_micros() / 1_000 + sent.as_micros() / 1_000
+                }
+                _ => now_ms,
+            });
+            let has_fired = state.is_none()
+                && applied.call.turns().iter().flat_map(|it| &it.fires).any(|it| it.0 == *job);
+            if has_fired && now_ms < due_ms {
+                return Err(format!("{job} fires {} ms early", due_ms - now_ms));
+            }
+            let is_in_line = state == Some(JobState::Succeeded)
+                && spec.origin != fired_origin()
+                && !self.attempted.contains(job);
+            // An earlier message of the same turn may have voided a timer.
+            let waits = |it: &JobSpec| it.is_timer() && world.standing_of(&it.id).is_some();
+            if let Some(first) = (has_fired || is_in_line)
+                .then(|| self.ahead(world, spec).find(|it| has_fired || waits(it)))
+                .flatten()
+            {
+                return Err(format!("{job} has overtaken {first:?}"));
+            }
+            if before.as_ref().is_some_and(|it| it.state == JobState::Running)
+                && applied.call.turns().is_empty()
+            {
+                self.attempted.insert(*job);
+            }
+            if state.is_none_or(JobState::is_final) {
+                self.due_ms.remove(job);
+            }
+        }
+        Ok(())
+    }
+}

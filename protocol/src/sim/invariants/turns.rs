@@ -1,0 +1,56 @@
+//! Checks that an actor has one turn at a time on a node, and that turns obey limits and pauses.
+//!
+//! A message with a claim is also subject to the invariants of jobs. Calls and followers have none.
+
+use std::collections::BTreeSet;
+
+use crate::job::{JobSpec, JobState};
+use crate::sim::store::{Applied, Change};
+use crate::sim::world::{Invariant, Step, World};
+
+#[derive(Debug)]
+pub(super) struct LimitedTurns;
+
+impl Invariant for LimitedTurns {
+    fn name(&self) -> &'static str {
+        "turns obey limits and pauses"
+    }
+
+    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+        let Some(actors) = step.world.actors(step.host) else { return Ok(()) };
+        let (sharing, mut keys) = (&step.world.with_jobs().config.sharing, BTreeSet::new());
+        let exceeds = |max: Option<u32>, counts: &dyn Fn(&&JobSpec) -> bool| {
+            max.is_some_and(|max| actors.running().filter(counts).count() > max as usize)
+        };
+        for JobSpec { id, tenant, handler, terms, .. } in actors.running() {
+            if !keys.insert((tenant, &terms.serial)) {
+                return Err(format!("{id} runs beside another message of its actor"));
+            }
+            if exceeds(sharing.tenants.of(tenant).limits().concurrency, &|it| it.tenant == *tenant)
+                || exceeds(sharing.handlers.get(handler).and_then(|it| it.concurrency), &|it| {
+                    it.handler == *handler
+                })
+                || exceeds(sharing.queues.get(&terms.queue).copied(), &|it| {
+                    it.terms.queue == terms.queue
+                })
+            {
+                return Err(format!("{id} exceeds a limit of its node"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_store(&mut self, world: &World, applied: &Applied) -> Result<(), String> {
+        for Change { job, before, after } in &applied.changes {
+            let Some(spec) = world.with_jobs().store.hosted.get(job) else { continue };
+            let is_unclaimed = after.as_ref().is_some_and(|it| it.state == JobState::Succeeded)
+                && before.as_ref().is_none_or(|it| it.state != JobState::Running);
+            // A follower has started with its leader, which may have been before the pause.
+            let is_paused = before.is_none() && world.is_held_back(job);
+            if is_unclaimed && (is_paused || world.limit_rules().restricts(spec)) {
+                return Err(format!("{job} has bypassed a pause or a mesh-wide limit"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! Simulates the `ActorHost` actor and its callers by routing the effects of the real [`Host`].
+
+use std::collections::BTreeMap;
+
+use super::actor_shard::Shard;
+use super::ledger::{Ledger, Version};
+use super::{Call, Jobs, Kind, Message, Output, Part, Refused, ToActors, ToDeque};
+use crate::durable::host::{Effect, Event, Input};
+use crate::durable::{Frame, Host, HostConfig, Reply};
+use crate::job::JobSpec;
+use crate::jobs::nudge::Notice;
+use crate::jobs::placement::RunsAt;
+use crate::jobs::{deque, lease, outcomes, steal};
+use crate::machine::Machine;
+use crate::store::Release;
+use crate::time::Instant;
+
+/// A host spins if its deadline is still in the past after this many timeouts in a row.
+const OVERDUE_MAX: u32 = 3;
+
+/// The durable actors of a node.
+#[derive(Debug)]
+pub struct Actors {
+    host: Host,
+    shard: Shard,
+    callers: BTreeMap<u64, JobSpec>,
+    last_caller: u64,
+    is_flush_sent: bool,
+    is_draining: bool,
+    overdue: u32,
+    /// How often the host's timer has fired.
+    pub timeouts: u64,
+}
+
+impl Actors {
+    /// Returns `true` if every caller has its reply, no turn is left, and any drain has ended.
+    pub fn is_idle(&self) -> bool {
+        self.host.is_idle()
+            && self.callers.is_empty()
+            && !self.is_draining
+            && self.running().next().is_none()
+    }
+
+    /// Returns the messages whose handlers are running.
+    pub(in crate::sim) fn running(&self) -> impl Iterator<Item = &JobSpec> {
+        self.shard.running()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.host.poll_timeout().into_iter().chain(self.shard.poll_timeout()).min()
+    }
+}
+
+impl Jobs {
+    /// Adds a host to a new node.
+    pub(in crate::sim) fn with_actors(mut self, version: Version, seed: u64) -> Self {
+        let (here, names) = (self.handlers.clone(), Kind::MESSAGES.map(Kind::handler));
+        let hosted = names.iter().filter(|name| here.contains(name)).cloned().collect();
+        let at = |name| if here.contains(name) { RunsAt::Here } else { RunsAt::Elsewhere };
+        let config = HostConfig {
+            known: names.iter().map(|name| (name.clone(), at(name))).collect(),
+            types: names.iter().map(|name| (name.clone(), Ledger::NAME.into())).collect(),
+            policies: names.iter().map(|name| (name.clone(), self.config.retry)).collect(),
+            sharing: self.config.sharing.clone(),
+            polling: self.config.polling,
+            affinity_wait: self.config.deque.affinity_wait,
+            here,
+        };
+        self.dispatcher = self.dispatcher.beside_host(hosted);
+        self.actors = Some(Box::new(Actors {
+            host: Host::new(self.owner(), config, seed),
+            shard: Shard::new(version),
+            callers: BTreeMap::new(),
+            last_caller: 0,
+            is_flush_sent: false,
+            is_draining: false,
+            overdue: 0,
+            timeouts: 0,
+        }));
+        self
+    }
+
+    /// Sends an input to the host, if the node has one.
+    pub(super) fn post_to_host(&mut self, from: Part, input: Input) {
+        if self.actors.is_some() {
+            self.post(from, Message::Actors(ToActors::Input(input.into())));
+        }
+    }
+
+    /// Sends the executor's answer to the keeper of leases. It passes the host, if the node has one.
+    pub(super) fn answer_leases(&mut self, input: lease::Input) {
+        let message = match self.actors {
+            Some(_) => Message::Actors(ToActors::Leases(input)),
+            None => Message::Leases(input),
+        };
+        self.post(Part::Executor, message);
+    }
+
+    /// Takes the actors out of the node, and updates what the host reads before each message.
+    fn take_actors(&mut self, now: Instant) -> Option<Box<Actors>> {
+        let mut it = self.actors.take()?;
+        it.host.handle(now, Input::Time(self.now_ms));
+        it.host.handle(now, Input::Generation(self.lease.generation));
+        Some(it)
+    }
+
+    pub(super) fn handle_actors(&mut self, now: Instant, message: ToActors) {
+        let Some(mut it) = self.take_actors(now) else { return };
+        let is_batched = matches!(message, ToActors::Call(_) | ToActors::Input(_));
+        match message {
+            ToActors::Call(job) => {
+                it.last_caller += 1;
+                it.callers.insert(it.last_caller, (*job).clone());
+                it.host.handle(now, Input::Call { caller: it.last_caller, job: *job });
+            }
+            ToActors::Input(input) => {
+                if matches!(&*input, Input::Response(response) if response.error().is_some()) {
+                    self.post(Part::Actors, Message::Leases(lease::Input::RequestFailed));
+                }
+                it.host.handle(now, *input);
+            }
+            ToActors::Flush => it.is_flush_sent = false,
+            ToActors::Leases(mut input) => {
+                match &mut input {
+                    lease::Input::Audited(audit) => it.host.audit(audit),
+                    _ => it.host.handle(now, Input::CancelAll),
+                }
+                self.post(Part::Actors, Message::Leases(input));
+            }
+            ToActors::Drain => {
+                self.thief.handle(now, steal::Input::Close);
+                let claims = self.dispatcher.close();
+                self.ask(Call::Release(Release { owner: self.owner(), claims }));
+                it.is_draining = true;
+                it.host.handle(now, Input::Close);
+            }
+        }
+        if !is_batched {
+            self.carry_actors(now, &mut it);
+        } else if !std::mem::replace(&mut it.is_flush_sent, true) {
+            self.post(Part::Actors, Message::Actors(ToActors::Flush));
+        }
+        self.actors = Some(it);
+    }
+
+    pub(super) fn wake_actors(&mut self, now: Instant) {
+        let Some(mut it) = self.take_actors(now) else { return };
+        let is_due = |host: &Host| host.poll_timeout().is_some_and(|at| at <= now);
+        if is_due(&it.host) {
+            it.host.handle_timeout(now);
+            self.carry_actors(now, &mut it);
+            it.timeouts += 1;
+            it.overdue = if is_due(&it.host) { it.overdue + 1 } else { 0 };
+            assert!(it.overdue < OVERDUE_MAX, "the host spins at {now:?}: {:?}", it.host);
+        }
+        self.poll_shard(now, &mut it.shard);
+        self.actors = Some(it);
+    }
+
+    fn poll_shard(&mut self, now: Instant, shard: &mut Shard) {
+        shard.poll(now, (now < self.lease.deadline).then_some(self.lease.generation));
+        self.outputs.extend(shard.outputs.drain(..));
+    }
+
+    fn carry_actors(&mut self, now: Instant, it: &mut Actors) {
+        while let Some(effect) = it.host.poll_effect() {
+            match effect {
+                Effect::Store(request) => self.ask(Call::Host(request)),
+                Effect::Run(task) => it.shard.begin(now, self.now_ms, task),
+                Effect::Cancel(task) => it.shard.cancel(now, task),
+                Effect::Abort(task) => it.shard.abort(task),
+                Effect::Inspect { peer, question, record, .. } => {
+                    let answer = Frame::Inspected(question, it.shard.can_read(record));
+                    self.outputs.push_back(Output::Frame(peer, answer));
+                }
+                Effect::Send(node, frame) => self.outputs.push_back(Output::Frame(node, frame)),
+                Effect::Nudge(node, nudge) => {
+                    let notice = deque::Input::Notice(Notice::For(node, nudge));
+                    self.post(Part::Actors, Message::Deque(ToDeque::Input(notice)));
+                }
+                Effect::Reply(caller, reply) => {
+                    let job = it.callers.remove(&caller).expect("a caller gets only one reply");
+                    self.outputs.push_back(match reply {
+                        Reply::Done(result) => Output::Answered(job.id, result),
+                        Reply::Stored => Output::Accepted(job.id, Ok(job.id)),
+                        Reply::Declined => {
+                            Output::Post(Part::Outside, Message::Deque(ToDeque::Enqueue(job)))
+                        }
+                        Reply::Failed(_) => Output::Accepted(job.id, Err(Refused)),
+                    });
+                }
+                Effect::Event(Event::Ended { job, disposition, is_answered: false, .. }) => {
+                    if let (Some(recorded), _) = disposition.into_outcome(job.attempt) {
+                        let (job, origin) = (job.spec.id, job.spec.origin.clone());
+                        self.post(
+                            Part::Actors,
+                            Message::Outcomes(outcomes::Input::Ended { job, origin, recorded }),
+                        );
+                    }
+                }
+                Effect::Event(_) => {}
+                Effect::Idle => {
+                    it.is_draining = false;
+                    assert!(it.is_idle(), "a drain has ended early: {it:?}");
+                }
+            }
+        }
+        self.poll_shard(now, &mut it.shard);
+    }
+}

@@ -1,0 +1,175 @@
+//! The simulated type of durable actor. Its state lists the messages that have changed it.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::durable::{Codec, Desk, Timer, message_of_timer, timer_origin};
+use crate::id::{JobId, NodeId};
+use crate::job::{Due, JobSpec, Terms};
+use crate::store::NewJob;
+
+/// The state of a simulated actor.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Ledger {
+    /// The messages that have changed the state, in order.
+    pub entries: Vec<JobId>,
+    /// The timers by name, each with its first job and the number of ticks left.
+    pub armed: BTreeMap<u8, (JobId, u8)>,
+    /// The ticks of timers that were reset, cleared or used up.
+    pub stray_ticks: u32,
+    /// The number of entries by the versions that have this field.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    marks: Option<usize>,
+}
+
+/// A release of the code of [`Ledger`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Version {
+    /// The first release.
+    First,
+    /// Adds a field, which the first release ignores.
+    NewField,
+    /// Also raises the format, so the other releases cannot read its states.
+    NewFormat,
+}
+
+/// The effect of a message that succeeds. All but `Read` add an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Deed {
+    /// Changes nothing.
+    Read,
+    /// Only adds its entry.
+    Write,
+    /// Sends a `Write` to the actor with this address. Its id is the child `sent`.
+    Pay(Arc<str>),
+    /// Sets or resets a timer.
+    Arm {
+        /// The timer's name.
+        name: u8,
+        /// Its delay and period.
+        ms: u64,
+        /// How often it fires. With 0, it is cleared.
+        ticks: u8,
+    },
+    /// Is a tick of the timer with this name and first job.
+    Tick(u8, JobId),
+}
+
+/// The reply to a message.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The number of entries before the message.
+    pub position: usize,
+    /// The value of the new field before the message, if the node's [`Version`] has it.
+    pub marks: Option<usize>,
+}
+
+/// The arguments of a message.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::sim) struct Letter {
+    /// The encoded [`Play`](super::Play) of its attempts.
+    pub(in crate::sim) play: Arc<str>,
+    pub(in crate::sim) deed: Deed,
+}
+
+impl Letter {
+    pub(super) fn of(job: &JobSpec) -> Self {
+        serde_json::from_str(&job.arguments).expect("the arguments of a message")
+    }
+
+    pub(in crate::sim) fn arguments(&self) -> Arc<str> {
+        serde_json::to_string(self).expect("it has no map").into()
+    }
+}
+
+impl Ledger {
+    /// The name of the type.
+    pub const NAME: &str = "ledger";
+
+    /// Applies a message to the ledger on `desk`, and returns the reply.
+    pub(super) fn handle(desk: &mut Desk, job: &JobSpec, node: &NodeId) -> Arc<str> {
+        let it: &mut Self = desk.state.as_mut().and_then(|it| it.downcast_mut()).expect("a ledger");
+        let Letter { play, deed } = Letter::of(job);
+        let receipt = Receipt { position: it.entries.len(), marks: it.marks };
+        if deed != Deed::Read {
+            it.entries.push(job.id);
+            it.marks = it.marks.map(|marks| marks + 1);
+        }
+        // It fails and takes its time as its sender does.
+        let child = |name, deed, serial| JobSpec {
+            id: job.id.child(name),
+            arguments: Letter { play, deed }.arguments(),
+            origin: node.clone(),
+            terms: Terms { serial, queue: job.terms.queue.clone(), ..Terms::default() },
+            ..job.clone()
+        };
+        let mut send = |spec: JobSpec| {
+            desk.jobs.push(NewJob {
+                spec: spec.into(),
+                affinity: node.clone(),
+                claim: false,
+                start: false,
+            });
+        };
+        match deed {
+            Deed::Read | Deed::Write => {}
+            Deed::Pay(to) => {
+                send(JobSpec { key: Some(to.clone()), ..child("sent", Deed::Write, Some(to)) })
+            }
+            Deed::Arm { name, ms, ticks } => {
+                let first = job.id.child("timer");
+                let (due, origin, message) =
+                    (Due::After { ms }, timer_origin(), message_of_timer(first));
+                send(JobSpec { due, origin, ..child("timer", Deed::Tick(name, first), None) });
+                let repeating = Timer::Repeating { message, every_ms: ms };
+                desk.timers.0.insert(
+                    name.to_string(),
+                    if ticks > 1 { repeating } else { Timer::Once(message) },
+                );
+                it.armed.insert(name, (first, ticks));
+            }
+            Deed::Tick(name, first) => match it.armed.get_mut(&name) {
+                Some((armed, left)) if *armed == first => *left -= 1,
+                _ => it.stray_ticks += 1,
+            },
+        }
+        for (name, _) in it.armed.extract_if(.., |_, (_, left)| *left == 0) {
+            desk.timers.0.remove(&name.to_string());
+        }
+        serde_json::to_string(&receipt).expect("two numbers").into()
+    }
+}
+
+#[derive(Deserialize)]
+struct NewField {
+    #[serde(default)]
+    marks: usize,
+}
+
+impl Codec for Version {
+    fn format(&self) -> u32 {
+        (*self == Self::NewFormat).into()
+    }
+
+    fn initial(&self) -> Result<Box<dyn Any>, String> {
+        Ok(Box::new(Ledger { marks: (*self != Self::First).then_some(0), ..Ledger::default() }))
+    }
+
+    fn decode(&self, _: u32, json: &str) -> Result<Box<dyn Any>, String> {
+        let field = (*self != Self::First).then(|| serde_json::from_str::<NewField>(json));
+        let marks = field.transpose().map_err(|error| error.to_string())?.map(|it| it.marks);
+        Ok(Box::new(Ledger {
+            marks,
+            ..serde_json::from_str(json).map_err(|error| error.to_string())?
+        }))
+    }
+
+    fn encode(&self, state: &dyn Any) -> Result<Box<RawValue>, String> {
+        to_raw_value(state.downcast_ref::<Ledger>().ok_or("no ledger")?)
+            .map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,190 @@
+//! Counts the requests, the virtual time and the crashes that messages to durable actors cost.
+
+use std::time::Duration;
+
+use meshwork_protocol::durable::host::Request;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::sim::jobs::{Act, Call, Deed, Kind};
+use meshwork_protocol::sim::{Order, Path, Wanted, World, for_seeds};
+use meshwork_protocol::store::CrashRule;
+use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+
+use super::actors::{check, job, mesh, to};
+use super::jobs_common::{ms, small};
+
+fn wanted(world: &World, job: JobId) -> &Wanted {
+    world.wanted().find(|(id, _)| **id == job).unwrap().1
+}
+
+fn is_in(world: &World, job: JobId, state: JobState) -> bool {
+    world.standing_of(&job).is_some_and(|it| it.state == state)
+}
+
+/// Sends a message, and returns the time until its client has the outcome.
+fn ask(world: &mut World, host: usize, path: Path, order: Order) -> Duration {
+    let (since, job) = (world.now(), world.message(host, path, order, Deed::Write));
+    while wanted(world, job).outcome.is_none() && world.now() < since + ms(5_000) {
+        world.run_for(ms(1));
+    }
+    world.now().saturating_since(since)
+}
+
+/// Returns the hosts' requests since the last call.
+fn requests(world: &mut World) -> Vec<&'static str> {
+    let name = |(_, _, call)| match call {
+        Call::Host(Request::Open(_)) => Some("open"),
+        Call::Host(Request::Close(_)) => Some("close"),
+        Call::Host(Request::Insert(..)) | Call::Insert(..) => Some("insert"),
+        Call::Host(Request::Claim(_)) => Some("claim"),
+        Call::Host(_) => Some("other"),
+        _ => None,
+    };
+    world.take_requests().into_iter().filter_map(name).collect()
+}
+
+/// Returns a mesh that records its requests, and does not poll.
+fn quiet_mesh(seed: u64) -> World {
+    let mut config = small();
+    config.polling.poll_interval = ms(3_600_000);
+    let mut world = mesh(seed, config);
+    world.take_requests();
+    world
+}
+
+#[test]
+fn call_to_a_loaded_actor_costs_one_request_from_any_node() {
+    for_seeds(20, |seed| {
+        let mut world = quiet_mesh(seed);
+        ask(&mut world, 0, Path::Call, to(0, 0));
+        assert_eq!(requests(&mut world), ["open", "close"]);
+        for host in 0..3 {
+            ask(&mut world, host, Path::Call, to(0, 0));
+            assert_eq!(requests(&mut world), ["close"]);
+            ask(&mut world, host, Path::Enqueue, to(0, 0));
+            world.run_for(ms(300));
+            assert_eq!(requests(&mut world), ["insert", "open", "close"]);
+        }
+    });
+}
+
+#[test]
+fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
+    for_seeds(40, |seed| {
+        let mut world = quiet_mesh(seed);
+        let flood = |world: &mut World, calls: usize| {
+            for n in 0..calls {
+                world.message(n % 3, Path::Call, to(0, 0), Deed::Read);
+                world.run_for(ms(1));
+            }
+            requests(world)
+        };
+        // The calls are stored while the second kind of message waits for its retry.
+        for (act, calls) in [(Act::Succeed, 30), (Act::Retry, 300)] {
+            let mut order = to(0, 0);
+            order.play.attempts.insert(0, (ms(0), act));
+            world.message(0, Path::Enqueue, order, Deed::Write);
+            let inserts = flood(&mut world, calls).into_iter().filter(|it| *it == "insert").count();
+            assert_eq!(inserts == 1, act == Act::Succeed);
+            let mut later = flood(&mut world, 30);
+            later.dedup();
+            assert_eq!(later, ["close"]);
+        }
+        check(&mut world);
+    });
+}
+
+#[test]
+fn slow_actors_and_backlogs_delay_no_other_actor() {
+    let other = |order| Order { tenant: "other".parse().unwrap(), ..order };
+    let loads: [(usize, &dyn Fn(&mut World, usize) -> JobId); 3] = [
+        (300, &|world, n| world.submit(n % 3, job(10_000))),
+        (60, &|world, n| world.message(n % 3, Path::Call, to(10 + n, 10_000), Deed::Write)),
+        (1_200, &|world, n| world.message(n % 3, Path::Enqueue, other(to(n, 10_000)), Deed::Write)),
+    ];
+    for (len, add) in loads {
+        let mut world = mesh(1, small());
+        (0..len).for_each(|n| _ = add(&mut world, n));
+        world.run_for(ms(200));
+        for key in 0..6 {
+            for path in [Path::Call, Path::Enqueue] {
+                let took = ask(&mut world, key % 3, path, to(key, 0));
+                assert!(took <= ms(20), "{path:?} takes {took:?} beside {len} others");
+            }
+        }
+    }
+}
+
+#[test]
+fn jobs_and_messages_share_a_mesh_wide_limit() {
+    for_seeds(20, |seed| {
+        for limit in [Limit::new().concurrency(1), Limit::new().rate(1, ms(50))] {
+            let mut world = mesh(seed, small());
+            world.set_limit(LimitTarget::tenant("default"), limit);
+            for n in 0..60 {
+                world.submit(n % 3, job(50));
+                world.message(n % 3, Path::Call, to(n, 50), Deed::Write);
+                world.run_for(ms(10));
+            }
+            world.run_for(ms(2_400));
+            // The limit allows 60 starts in this time.
+            let begun = |kind| {
+                world.wanted().filter(|(_, it)| it.order.kind == kind && it.begun.is_some()).count()
+            };
+            let begun = [Kind::Common, Kind::Message].map(begun);
+            assert!(begun.iter().all(|it| *it >= 18), "{begun:?} under {limit:?}");
+            check(&mut world);
+        }
+    });
+}
+
+#[test]
+fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
+    for_seeds(40, |seed| {
+        // The store cannot count a crash of a call that it does not have, or of a follower. A call that is
+        // repeated behind other messages is first the one and then the other.
+        for (path, ahead, uncounted) in
+            [(Path::Enqueue, 0, 0), (Path::Enqueue, 8, 1), (Path::Call, 0, 1), (Path::Call, 8, 2)]
+        {
+            let (mut world, key) = (mesh(seed, small()), seed as usize);
+            let mut orders = vec![to(key, 1); 2 * ahead + 1];
+            orders[ahead].play.attempts[0].1 = Act::Crash;
+            let send = |order| world.message(0, path, order, Deed::Write);
+            let mut sent: Vec<_> = orders.into_iter().map(send).collect();
+            let (poison, mut crashes) = (sent.remove(ahead), 0);
+            while !is_in(&world, poison, JobState::Dead) {
+                assert!(world.now().as_micros() < 120_000_000, "the message is still alive");
+                world.run_for(ms(100 + seed % 4 * 1_500));
+                for host in 0..3 {
+                    if world.actors(host).is_none() {
+                        crashes += 1;
+                        world.start(host);
+                    }
+                }
+            }
+            assert!(
+                crashes <= CrashRule::default().crash_budget + uncounted,
+                "{crashes} crashes by {path:?} behind {ahead}"
+            );
+            check(&mut world);
+            assert!(sent.iter().all(|job| is_in(&world, *job, JobState::Succeeded)));
+        }
+    });
+}
+
+#[test]
+fn idle_hosts_only_poll() {
+    // Neither a distant timer nor a backlog of jobs is work for a host. The backlog wakes each one once a second.
+    for (jobs, max) in [(0, 45), (100, 130)] {
+        let mut world = mesh(1, small());
+        world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600_000, ticks: 1 });
+        (0..jobs).for_each(|n| _ = world.submit(n % 3, job(5_000)));
+        world.run_for(ms(3_000));
+        let timeouts =
+            |world: &World| (0..3).map(|it| world.actors(it).unwrap().timeouts).sum::<u64>();
+        let (before, _) = (timeouts(&world), world.take_requests());
+        world.run_for(ms(30_000));
+        let costs = (requests(&mut world).len(), timeouts(&world) - before);
+        assert!(costs.0 <= max && costs.1 <= 2 * max as u64, "{costs:?} beside {jobs} jobs");
+    }
+}
