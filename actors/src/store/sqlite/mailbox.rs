@@ -14,7 +14,7 @@ use super::database::Tx;
 use super::duplicates::or_holder;
 use super::operation::{Operation, Precedence, Reply};
 
-const UNREAD: &str = "
+const NEWEST_UNREAD: &str = "
     SELECT payload FROM meshwork_mail WHERE seq IN (
         SELECT m.seq FROM jobs j CROSS JOIN meshwork_mail m ON m.job = j.seq
         WHERE j.id = ?1 AND m.source = ?2 AND m.is_read = 0 ORDER BY m.seq DESC LIMIT ?3
@@ -143,7 +143,7 @@ impl Operation for PeekSignals {
     const PRECEDENCE: Precedence = Precedence::Read;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let mut read = tx.connection.prepare_cached(UNREAD)?;
+        let mut read = tx.connection.prepare_cached(NEWEST_UNREAD)?;
         let params = (self.job.as_bytes(), self.source.0.as_str(), CHECKED_SIGNALS_MAX as i64);
         let payloads = read.query_map(params, |row| row.get::<_, String>(0))?;
         payloads.collect::<rusqlite::Result<_>>().map(Ok)
