@@ -13,6 +13,7 @@
 pub use meshwork_protocol as protocol;
 
 pub mod admin;
+pub mod courier;
 pub mod durable;
 pub mod jobs;
 pub mod membership;

@@ -19,7 +19,7 @@ use meshwork_actors::membership::swim_prober::SwimProber;
 use meshwork_actors::runtime::overseer::Overseer;
 use meshwork_actors::runtime::start::Unstarted;
 use meshwork_actors::singletons::SingletonRouter;
-use meshwork_actors::transport::courier::Courier;
+use meshwork_actors::courier::Courier;
 
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{ACTORS, CONTROL, TENANT, WORK, Wiring};

@@ -40,9 +40,9 @@ use tokio::sync::{oneshot, watch};
 
 use self::reports::Reports;
 pub use self::requests::StoreRecipients;
-use super::messages::{CallActor, InspectRecord, NewTurn, News, RunTurns, TurnsRan};
+use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
 use crate::jobs::attempt::{Alive, Polling};
-use crate::jobs::messages::{
+use crate::jobs::messages::{News, 
     AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, NudgeNodes, RequestFailed,
 };
 use crate::jobs::records;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use actix::prelude::*;
 use futures_util::future::AbortRegistration;
 use meshwork_protocol::durable::{Ran, Reply, Task};
-use meshwork_protocol::jobs::tidings::Tidings;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::request::enqueue::UntypedEnqueue;
@@ -14,11 +13,6 @@ use crate::request::enqueue::UntypedEnqueue;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CallActor(pub UntypedEnqueue, pub oneshot::Sender<Reply>);
-
-/// What `DequeOwner` has learnt in one dispatch, for `ActorHost`.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct News(pub Vec<Tidings>);
 
 /// The turns that an `ActorShard` is to run.
 #[derive(Message)]

@@ -56,9 +56,8 @@ use meshwork_protocol::store::{
 use tokio::sync::oneshot;
 
 pub use self::requests::StoreRecipients;
-use crate::durable::messages::News;
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use crate::jobs::messages::{
+use crate::jobs::messages::{News, 
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, JobEvent, LowWater,
     NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
     ReleasePermits, Reports, RequestFailed, Run, Settle, Surrender,

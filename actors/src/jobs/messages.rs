@@ -18,6 +18,7 @@ use meshwork_protocol::jobs::audit::Audit;
 use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::executor::{Input, Receipt, Report, Serial};
 use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::jobs::tidings::Tidings;
 use meshwork_protocol::limits::AWAITS_MAX;
 use meshwork_protocol::load::Load;
 use meshwork_protocol::obstacle::Exclusion;
@@ -430,3 +431,8 @@ pub struct ReadUnserved;
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "Vec<(Tenant, usize)>")]
 pub struct ReadDepths;
+
+/// What `DequeOwner` has learnt in one dispatch, for `ActorHost`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct News(pub Vec<Tidings>);

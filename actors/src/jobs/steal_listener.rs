@@ -28,7 +28,7 @@ use crate::jobs::messages::{Settle, Surrender};
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
-use crate::transport::courier::inbound::Attach;
+use crate::courier::inbound::Attach;
 use crate::transport::links::LinkError;
 use crate::transport::listener::{Admitted, listen};
 

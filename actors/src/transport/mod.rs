@@ -1,9 +1,8 @@
-//! Opens, accepts and encrypts the connections between nodes, and carries application traffic.
+//! Opens, accepts and encrypts the connections between nodes.
 //!
 //! The rules are in [`meshwork_protocol::transport`].
 
 pub mod channel;
-pub mod courier;
 pub mod entropy;
 pub mod links;
 pub mod listener;

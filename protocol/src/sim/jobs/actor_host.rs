@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::actor_shard::Shard;
+use super::actors::Actors;
 use super::ledger::{Ledger, Version};
 use super::{Call, Jobs, Kind, Message, Output, Part, Refused, ToActors, ToDeque};
 use crate::durable::host::{Effect, Event, Input};
 use crate::durable::{Frame, Host, HostConfig, Reply};
-use crate::job::JobSpec;
 use crate::jobs::nudge::Notice;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::{deque, lease, outcomes, steal};
@@ -17,39 +17,6 @@ use crate::time::Instant;
 
 /// A host spins if its deadline is still in the past after this many timeouts in a row.
 const OVERDUE_MAX: u32 = 3;
-
-/// The durable actors of a node.
-#[derive(Debug)]
-pub struct Actors {
-    host: Host,
-    shard: Shard,
-    callers: BTreeMap<u64, JobSpec>,
-    last_caller: u64,
-    is_flush_sent: bool,
-    is_draining: bool,
-    overdue: u32,
-    /// How often the host's timer has fired.
-    pub timeouts: u64,
-}
-
-impl Actors {
-    /// Returns `true` if every caller has its reply, no turn is left, and any drain has ended.
-    pub fn is_idle(&self) -> bool {
-        self.host.is_idle()
-            && self.callers.is_empty()
-            && !self.is_draining
-            && self.running().next().is_none()
-    }
-
-    /// Returns the messages whose handlers are running.
-    pub(in crate::sim) fn running(&self) -> impl Iterator<Item = &JobSpec> {
-        self.shard.running()
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.host.poll_timeout().into_iter().chain(self.shard.poll_timeout()).min()
-    }
-}
 
 impl Jobs {
     /// Adds a host to a new node.

@@ -162,7 +162,7 @@ pub struct StepBegan {
     /// The name of the step.
     pub step: String,
     /// The steps that the handler had passed before, in order, each with its result or handled failure.
-    pub history: Vec<(String, std::sync::Arc<str>)>,
+    pub history: Vec<(String, Arc<str>)>,
 }
 
 /// A thief's request.

@@ -8,6 +8,7 @@
 
 mod actor_host;
 mod actor_shard;
+mod actors;
 mod deque;
 mod executor;
 mod family;
@@ -17,6 +18,7 @@ mod leases;
 mod ledger;
 mod messages;
 mod outcomes;
+mod output;
 pub(super) mod periodic;
 mod play;
 mod runner;
@@ -35,7 +37,7 @@ use crate::jobs::deque::Input as ToDispatcher;
 use crate::jobs::deque::{DequeConfig, Dispatcher, PendingInserts, ServiceChange};
 use crate::jobs::executor::{Executor, ExecutorConfig};
 use crate::jobs::lease::{self, LeaseConfig, LeaseHolder};
-use crate::jobs::outcomes::{Answer, Outcomes, WaiterId};
+use crate::jobs::outcomes::Outcomes;
 use crate::jobs::placement::RunsAt;
 use crate::jobs::polling::PollConfig;
 use crate::jobs::quarantine::QuarantineChange;
@@ -47,13 +49,12 @@ use crate::machine::Machine;
 use crate::member::Member;
 use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
-use crate::schedule::{self, Scheduler};
+use crate::schedule::Scheduler;
 use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
-use crate::wire::datagram::{Body, Sender};
-use crate::wire::stream::Offer;
+use crate::wire::datagram::Sender;
 
-pub use actor_host::Actors;
+pub use actors::Actors;
 pub(super) use ledger::Letter;
 pub use ledger::{Deed, Ledger, Receipt, Version};
 pub use messages::ToActors;
@@ -61,6 +62,7 @@ pub(super) use messages::of_datagram;
 pub use messages::{
     Call, Message, Part, Reply, RequestId, StepBegan, Surrender, ToDeque, ToHandler, ToStealer,
 };
+pub use output::{Output, Refused};
 pub use periodic::Periodic;
 pub use play::{Act, Play};
 pub use runner::Turn;
@@ -91,54 +93,6 @@ pub struct JobsConfig {
     /// Makes the handler of [`Kind::Rare`] a batch handler.
     pub chunks: Option<crate::jobs::executor::ChunkRule>,
 }
-
-/// What a node asks of its surroundings.
-#[derive(Clone, Debug)]
-pub enum Output {
-    /// A message of one part to another.
-    Post(Part, Message),
-    /// A request to the store.
-    Ask(Call),
-    /// Two requests that the store applies directly after each other.
-    AskBoth(Box<[Call; 2]>),
-    /// A request of the scheduler to the store.
-    AskOfSchedules(schedule::messages::Call),
-    /// A hint to a peer, by datagram.
-    Hint(NodeId, Body),
-    /// A frame to the host of a peer's actors.
-    Frame(NodeId, crate::durable::Frame),
-    /// The result of a call that was never a stored message.
-    Answered(JobId, Arc<str>),
-    /// A request to a victim: its number, the most jobs, the load of the thief.
-    Steal(Member, u32, u32, Load),
-    /// The answer to a thief.
-    Offer(RequestId, Offer),
-    /// To a victim: which jobs of an offer the thief got.
-    Settle(NodeId, u64, Vec<JobId>),
-    /// Connections to victims are closed.
-    Disconnect,
-    /// A handler was polled.
-    Polled(Turn),
-    /// A flow has begun a step.
-    StepBegan(StepBegan),
-    /// What became of a job that was to be accepted: the job that the store has for it, which is another one
-    /// where that has its unique key.
-    Accepted(JobId, Result<JobId, Refused>),
-    /// What somebody who awaits a job is told.
-    Outcome(WaiterId, Answer),
-    /// Check whether the process of this lease has exited.
-    CheckProcess(Owner),
-    /// The node has a new generation.
-    GenerationChanged(Generation),
-    /// Stop: another process has the node's name.
-    Yield(Generation),
-    /// A handler has ended the process.
-    Crashed,
-}
-
-/// A job was not accepted, as far as its node knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused;
 
 /// A lease's end as handlers see it, before each poll.
 #[derive(Clone, Copy, Debug)]

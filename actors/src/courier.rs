@@ -25,9 +25,9 @@ use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
 use crate::transport::channel::Endpoint;
-use crate::transport::courier::inbound::{Attach, Inbound};
-use crate::transport::courier::outbound::{Outbound, Queue};
-use crate::transport::courier::services::Services;
+use crate::courier::inbound::{Attach, Inbound};
+use crate::courier::outbound::{Outbound, Queue};
+use crate::courier::services::Services;
 use crate::transport::links::{Connector, LinkError};
 use crate::transport::messages::{Dispatch, Unsent, UnsentCause};
 

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::transport::channel::{Channel, Reader};
-use crate::transport::courier::services::Services;
+use crate::courier::services::Services;
 use crate::transport::links::LinkError;
 use crate::transport::messages::Parcels;
 

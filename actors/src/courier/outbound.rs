@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::transport::channel::{Endpoint, Reader, Writer};
-use crate::transport::courier::services::Services;
+use crate::courier::services::Services;
 use crate::transport::links::{Connector, LinkError};
 
 /// The payloads for one peer.
