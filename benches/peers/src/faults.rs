@@ -1,6 +1,6 @@
-//! Reproduces each flexiq-mesh 2.1.0 bug that the README lists, through that crate's public API.
+//! Reproduces each flexiq-mesh 2.1.0 bug that `MESH.md` lists, through that crate's public API.
 //!
-//! The run fails if a bug does not reproduce, so the README cannot keep listing a bug that has been
+//! The run fails if a bug does not reproduce, so that page cannot keep listing a bug that has been
 //! fixed.
 
 use std::time::{Duration, Instant};

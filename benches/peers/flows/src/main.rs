@@ -1,4 +1,4 @@
-//! Compares flows on meshwork and on DBOS. `benches/peers/README.md` describes the method.
+//! Compares flows on meshwork and on DBOS. `benches/peers/FLOWS.md` describes the method.
 #![forbid(unsafe_code)]
 
 #[path = "../../driver/src/load/cpu.rs"]
