@@ -114,6 +114,27 @@ struct Settings;
 mod job_pages {
     #[doc = include_str!("../docs/jobs/handlers.md")]
     struct Handlers;
+    #[doc = include_str!("../docs/jobs/enqueueing.md")]
+    struct Enqueueing;
+    #[doc = include_str!("../docs/jobs/retries.md")]
+    struct Retries;
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../docs/jobs/idempotency.md")]
+    struct Idempotency;
+    #[doc = include_str!("../docs/jobs/choosing.md")]
+    struct Choosing;
+    #[doc = include_str!("../docs/jobs/queues.md")]
+    struct Queues;
+    #[doc = include_str!("../docs/jobs/affinity.md")]
+    struct Affinity;
+    #[doc = include_str!("../docs/jobs/commands.md")]
+    struct Commands;
+    #[doc = include_str!("../docs/jobs/testing-flows.md")]
+    struct TestingFlows;
+    #[doc = include_str!("../docs/operating/managing-jobs.md")]
+    struct ManagingJobs;
+    #[doc = include_str!("../docs/operating/history.md")]
+    struct History;
     #[doc = include_str!("../docs/jobs/batches.md")]
     struct Batches;
     #[doc = include_str!("../docs/jobs/batch-handlers.md")]
