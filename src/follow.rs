@@ -18,6 +18,22 @@ use crate::outcome::Outcome;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 /// A change of a job that [`Mesh::follow`](crate::Mesh::follow) has seen.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork::prelude::*;
+/// use meshwork::JobUpdate;
+///
+/// fn label(update: JobUpdate<String>) -> String {
+///     match update {
+///         JobUpdate::Progress(progress) => format!("{} of {}", progress.done, progress.total),
+///         JobUpdate::Finished(Outcome::Succeeded(file)) => format!("download {file}"),
+///         JobUpdate::Finished(_) => "failed".into(),
+///         _ => "please wait".into(),
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobUpdate<T> {

@@ -97,6 +97,18 @@ impl Client {
     /// Returns [`EnqueueError`] if the job is invalid or the store fails. After a store error, or
     /// if the future is dropped, the job may or may not be stored. It is safe to send a clone of the
     /// same `Enqueue` again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(client: meshwork::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = client.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// let bytes: u64 = client.outcome(&ticket).await?.into_result()?;
+    /// # Ok(()) }
+    /// ```
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue_all([job]).await?.pop().ok_or(StoreError::Stopped.into())
     }

@@ -82,6 +82,29 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
 }
 
 /// Handles the messages of type `M`, whose [`Job::Output`] is the reply.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork::prelude::*;
+/// # use meshwork::{DurableActor, DurableContext, Handles};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+/// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Withdraw(u64);
+/// # impl Job for Withdraw { const NAME: &'static str = "withdraw"; type Output = bool; }
+/// impl Handles<Withdraw> for Account {
+///     async fn handle(
+///         &mut self,
+///         Withdraw(cents): Withdraw,
+///         _: &mut DurableContext<Self>,
+///     ) -> Result<bool, JobError> {
+///         // An expected refusal is a reply, not an error.
+///         let Some(rest) = self.cents.checked_sub(cents) else { return Ok(false) };
+///         self.cents = rest;
+///         Ok(true)
+///     }
+/// }
+/// ```
 pub trait Handles<M: Job>: DurableActor {
     /// Handles one message.
     ///
@@ -160,6 +183,27 @@ impl<A: DurableActor> DurableContext<A> {
     /// # Errors
     /// Returns a permanent error if the job is invalid, or has a unique key, a debounce key or
     /// prerequisites. So it does beyond 4,096 jobs per message, where each KiB of arguments counts as one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct MailReceipt(u64);
+    /// # impl Job for MailReceipt { const NAME: &'static str = "mail-receipt"; type Output = (); }
+    /// # async fn example(cx: &mut DurableContext<Account>) -> Result<(), JobError> {
+    /// cx.send(Account::message("grace", &Deposit(500)))?; // to another actor
+    /// cx.send(Enqueue::new(&MailReceipt(500)))?; // an ordinary job
+    /// # Ok(()) }
+    /// ```
     pub fn send<J: Job>(&mut self, job: Enqueue<J>) -> Result<(), JobError> {
         let own = &self.job.0.job.spec;
         let request = job.sent_by(&own.tenant).descend_from(&own.terms);
@@ -199,6 +243,25 @@ impl<A: DurableActor> DurableContext<A> {
     /// # Errors
     /// Returns a permanent error if the name exceeds 128 bytes or the actor would have over 64 timers.
     /// Also fails for the same reasons as [`send`](Self::send).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// # async fn example(cx: &mut DurableContext<Account>) -> Result<(), JobError> {
+    /// cx.set_timer("bonus", Duration::from_secs(86_400), &Deposit(500))?;
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "reminder", alias = "alarm")]
     pub fn set_timer<M: Job>(
         &mut self,
@@ -221,6 +284,25 @@ impl<A: DurableActor> DurableContext<A> {
     ///
     /// # Errors
     /// Returns a permanent error if `period` is zero, and otherwise as [`set_timer`](Self::set_timer) does.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// # async fn example(cx: &mut DurableContext<Account>) -> Result<(), JobError> {
+    /// cx.set_interval("allowance", Duration::from_secs(7 * 86_400), &Deposit(500))?;
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "repeat", alias = "periodic")]
     pub fn set_interval<M: Job>(
         &mut self,

@@ -193,6 +193,23 @@ impl JobContext {
     /// The handler then has a grace period to clean up and return, after which it is aborted. The period
     /// is set by [`MeshBuilder::cancel_grace`](crate::MeshBuilder::cancel_grace) and defaults to 5 s. If
     /// the job is never cancelled, this future never completes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn export() -> Result<(), JobError> { Ok(()) }
+    /// # async fn remove_file() {}
+    /// # async fn example(cx: JobContext) -> Result<(), JobError> {
+    /// tokio::select! {
+    ///     result = export() => result?,
+    ///     () = cx.cancelled() => {
+    ///         remove_file().await;
+    ///         return Err(JobError::permanent("cancelled"));
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn cancelled(&self) {
         let mut cancelled = self.0.cancelled.clone();
         polling::unseen(async {

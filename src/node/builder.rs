@@ -127,6 +127,22 @@ impl MeshBuilder {
     /// The node holds one value per type, and a second value replaces the first. To share two
     /// connection pools, wrap each in its own type. Startup fails with [`StartError::MissingData`]
     /// if a handler takes a type that was not supplied.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Link(u64);
+    /// # impl Job for Link { const NAME: &'static str = "link"; type Output = String; }
+    /// struct Site(&'static str);
+    ///
+    /// async fn link(Link(page): Link, site: Data<Site>) -> Result<String, JobError> {
+    ///     let Site(host) = *site;
+    ///     Ok(format!("https://{host}/{page}"))
+    /// }
+    ///
+    /// let node = Mesh::builder("worker-1").data(Site("example.org")).job(link);
+    /// ```
     pub fn data<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.program.data.insert(TypeId::of::<T>(), Arc::new(value));
         self
@@ -139,6 +155,18 @@ impl MeshBuilder {
     /// for the value, occupying a slot. If the value is still missing, the job is put back in the
     /// store to run later. This does not use up an attempt, unless the job runs
     /// [at most once](crate::Enqueue::at_most_once).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// struct Notifier(Mesh);
+    ///
+    /// # async fn example() -> Result<(), StartError> {
+    /// let mesh = Mesh::builder("worker-1").data_later::<Notifier>().start().await?;
+    /// mesh.provide(Notifier(mesh.clone()));
+    /// # Ok(()) }
+    /// ```
     pub fn data_later<T: Send + Sync + 'static>(mut self) -> Self {
         self.program.handlers.later.insert(TypeId::of::<T>());
         self
@@ -148,6 +176,19 @@ impl MeshBuilder {
     /// timeout.
     ///
     /// See [`Job`] for what happens when a handler fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Greet(String);
+    /// # impl Job for Greet { const NAME: &'static str = "greet"; type Output = String; }
+    /// async fn greet(Greet(name): Greet) -> Result<String, JobError> {
+    ///     Ok(format!("Hello, {name}!"))
+    /// }
+    ///
+    /// let node = Mesh::builder("worker-1").job(greet);
+    /// ```
     pub fn job<J, Args, H>(self, handler: H) -> Self
     where
         J: Job,
@@ -158,6 +199,18 @@ impl MeshBuilder {
     }
 
     /// Registers an async handler with the given retry, timeout and concurrency options.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn resize(_: Resize) -> Result<u64, JobError> { Ok(0) }
+    /// let options = JobOptions::new().max_attempts(3).timeout(Duration::from_secs(30));
+    /// let node = Mesh::builder("worker-1").job_with(resize, options);
+    /// ```
     pub fn job_with<J, Args, H>(self, handler: H, options: JobOptions) -> Self
     where
         J: Job,
@@ -171,6 +224,17 @@ impl MeshBuilder {
     ///
     /// Use this to keep serving the old name of a renamed job type, or for names that are known
     /// only at run time.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn resize(_: Resize) -> Result<u64, JobError> { Ok(0) }
+    /// // Jobs that were stored under the type's old name still run.
+    /// let node = Mesh::builder("worker-1").job(resize).job_named("scale", resize, JobOptions::new());
+    /// ```
     pub fn job_named<J, Args, H>(mut self, name: &str, handler: H, options: JobOptions) -> Self
     where
         J: Job,
@@ -195,6 +259,19 @@ impl MeshBuilder {
     ///
     /// The handler runs on a separate thread pool, so it may do CPU-heavy work or blocking I/O. See
     /// [`job_blocking_with`](Self::job_blocking_with) for details.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct CountLines(String);
+    /// # impl Job for CountLines { const NAME: &'static str = "count-lines"; type Output = usize; }
+    /// fn count(CountLines(path): CountLines) -> Result<usize, JobError> {
+    ///     Ok(std::fs::read_to_string(path)?.lines().count())
+    /// }
+    ///
+    /// let node = Mesh::builder("worker-1").job_blocking(count);
+    /// ```
     pub fn job_blocking<J, Args, H>(self, handler: H) -> Self
     where
         J: Job,
@@ -638,6 +715,15 @@ impl MeshBuilder {
     /// [`tenants`](Self::tenants).
     ///
     /// `name` must be 1 to 64 bytes of visible text.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// use meshwork::TenantOptions;
+    ///
+    /// let node = Mesh::builder("worker-1").tenant("acme", TenantOptions::new().weight(3));
+    /// ```
     pub fn tenant(mut self, name: impl Into<String>, options: TenantOptions) -> Self {
         self.config.tenants.push((name.into(), options));
         self
@@ -830,6 +916,17 @@ impl MeshBuilder {
     ///
     /// One node deletes old jobs for the whole mesh, in small batches and according to its own
     /// setting, so use the same value on every node.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// use meshwork::Retention;
+    ///
+    /// let hour = Duration::from_secs(3_600);
+    /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
+    /// ```
     pub fn retention(mut self, retention: Retention) -> Self {
         self.config.retention = retention;
         self
@@ -969,6 +1066,19 @@ impl MeshBuilder {
     ///
     /// Returns [`StartError`] if, for example, the configuration is invalid, a port cannot be bound
     /// or the store cannot be opened. Nothing is left running in that case.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn resize(_: Resize) -> Result<u64, JobError> { Ok(0) }
+    /// # async fn example() -> Result<(), StartError> {
+    /// let mesh = Mesh::builder("worker-1").slots(16).job(resize).start().await?;
+    /// println!("other nodes can join at {}", mesh.gossip_addr());
+    /// # Ok(()) }
+    /// ```
     pub async fn start(self) -> Result<Mesh, StartError> {
         Ok(self.launch().await?.0)
     }

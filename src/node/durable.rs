@@ -74,6 +74,22 @@ impl MeshBuilder {
     ///
     /// A message that fails holds up its actor, so it gets 5 attempts of 30 s, with a backoff from 50 ms to
     /// 1 s. Then it is dead, and the actor goes on.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// let node = Mesh::builder("bank-1").actor::<Account, Deposit>();
+    /// ```
     pub fn actor<A: Handles<M>, M: Job>(self) -> Self {
         let options = JobOptions::new().backoff(Duration::from_millis(50), Duration::from_secs(1));
         self.actor_with::<A, M>(options.timeout(Duration::from_secs(30)))
@@ -112,6 +128,24 @@ impl Mesh {
     ///
     /// # Cancel safety
     /// Dropping the future does not cancel the job.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Deposit(u64);
+    /// # impl Job for Deposit { const NAME: &'static str = "deposit"; type Output = u64; }
+    /// # impl Handles<Deposit> for Account {
+    /// #     async fn handle(&mut self, _: Deposit, _: &mut DurableContext<Self>)
+    /// #     -> Result<u64, JobError> { Ok(0) }
+    /// # }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let balance: u64 = mesh.call(Account::message("ada", &Deposit(500))).await?;
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "ask")]
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
@@ -130,6 +164,21 @@ impl Mesh {
     ///
     /// # Errors
     /// Returns a [`StateError`] if the store fails or the state cannot be decoded.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use meshwork::{DurableActor, DurableContext, Handles};
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)] struct Account { cents: u64 }
+    /// # impl DurableActor for Account { const NAME: &'static str = "account"; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let tenant = meshwork::Tenant::default_tenant();
+    /// if let Some(account) = mesh.actor_state::<Account>(&tenant, "ada").await? {
+    ///     println!("{} cents", account.cents);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn actor_state<A: DurableActor>(
         &self,
         tenant: &Tenant,

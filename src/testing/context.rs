@@ -219,6 +219,24 @@ pub(super) fn attempt(
 /// # Errors
 /// Returns the handler's error, or the error of an argument that could not be extracted. Returns a
 /// permanent error if the job cannot be serialized to JSON and back.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork::prelude::*;
+/// use meshwork::testing;
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Double(u64);
+/// # impl Job for Double { const NAME: &'static str = "double"; type Output = u64; }
+///
+/// async fn double(Double(number): Double) -> Result<u64, JobError> {
+///     Ok(2 * number)
+/// }
+///
+/// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let cx = testing::context().build();
+/// assert_eq!(testing::run(double, &Double(21), &cx).await, Ok(42));
+/// # Ok(()) }
+/// ```
 pub async fn run<J: Job, Args>(
     handler: impl JobHandler<J, Args>,
     job: &J,

@@ -128,6 +128,20 @@ impl JobContext {
     ///
     /// # Errors
     /// Fails for the same reasons as `start_child`, and if their arguments exceed 16 MiB together.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(cx: JobContext) -> Result<(), JobError> {
+    /// let jobs = (1..=10).map(|image| Enqueue::new(&Resize(image)));
+    /// let children = cx.start_children("resize", jobs).await?;
+    /// let outcomes = cx.outcomes("resized", &children).await?;
+    /// let bytes: u64 = outcomes.into_iter().filter_map(Outcome::succeeded).sum();
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "fan_out")]
     pub async fn start_children<J: Job>(
         &self,
@@ -230,6 +244,20 @@ impl JobContext {
     ///
     /// # Errors
     /// Fails for the same reasons as `step` and `compensate`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct CancelRoom { booking: u64 }
+    /// # impl Job for CancelRoom { const NAME: &'static str = "cancel-room"; type Output = (); }
+    /// # async fn book_room() -> Result<u64, JobError> { Ok(1) }
+    /// # async fn example(cx: JobContext) -> Result<(), JobError> {
+    /// let booking = cx
+    ///     .step_with_undo("room", book_room(), |&booking| Enqueue::new(&CancelRoom { booking }))
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn step_with_undo<T: Serialize + DeserializeOwned, J: Job>(
         &self,
         name: &str,

@@ -52,6 +52,23 @@ impl Event {
 }
 
 /// The events that [`JobContext::first_of`] waits for, each with a function that makes a `T` of it.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork::prelude::*;
+/// # use std::time::Duration;
+/// use meshwork::FirstOf;
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Paid { cents: u64 }
+/// # impl meshwork::Signal for Paid { const NAME: &'static str = "paid"; }
+///
+/// # async fn example(cx: JobContext) -> Result<(), JobError> {
+/// let events = FirstOf::new()
+///     .signal(|paid: Paid| Some(paid.cents))
+///     .timeout(Duration::from_secs(3_600), None);
+/// let cents: Option<u64> = cx.first_of("payment", events).await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "pass it to JobContext::first_of"]
 pub struct FirstOf<'a, T> {
     choices: Vec<(Event, Choice<'a, T>)>,

@@ -423,6 +423,18 @@ impl Mesh {
     /// Returns [`EnqueueError`] if the job is rejected, the store fails or the node is stopping. If
     /// the error [is retryable](EnqueueError::is_retryable), it is safe to send the same `Enqueue`
     /// again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = mesh.enqueue(Enqueue::new(&Resize(7)).tenant("acme").priority(1)).await?;
+    /// println!("stored as {}", ticket.id());
+    /// # Ok(()) }
+    /// ```
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         may_send()?;
         if !self.0.wired.deque.connected() {
@@ -446,6 +458,21 @@ impl Mesh {
     ///
     /// Returns [`EnqueueError`] if the job is rejected or the statement fails. After a store error,
     /// PostgreSQL only allows the transaction to be rolled back.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh, mut db: tokio_postgres::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let tx = db.transaction().await?;
+    /// tx.execute("INSERT INTO images (id) VALUES (7)", &[]).await?;
+    /// mesh.enqueue_in(&tx, Enqueue::new(&Resize(7))).await?;
+    /// tx.commit().await?;
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "postgres")]
     pub async fn enqueue_in<J: Job>(
         &self,
@@ -464,6 +491,17 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let tickets = mesh.enqueue_all((1..=100).map(|image| Enqueue::new(&Resize(image)))).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn enqueue_all<J: Job>(
         &self,
         jobs: impl IntoIterator<Item = Enqueue<J>>,
@@ -478,6 +516,21 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Publish;
+    /// # impl Job for Publish { const NAME: &'static str = "publish"; type Output = (); }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut batch = Batch::new().with(Enqueue::new(&Resize(1))).with(Enqueue::new(&Resize(2)));
+    /// let publish = batch.then(Enqueue::new(&Publish));
+    /// let ticket = mesh.enqueue_batch(batch).await?.get(&publish);
+    /// # Ok(()) }
+    /// ```
     pub async fn enqueue_batch(&self, batch: Batch) -> Result<Tickets, EnqueueError> {
         may_send()?;
         if !self.0.wired.deque.connected() {
@@ -495,6 +548,18 @@ impl Mesh {
     ///
     /// Returns [`OutcomeError`] if the outcome cannot be determined, or if 131,072 callers are
     /// already waiting. The job itself is not affected.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// let bytes: u64 = mesh.outcome(&ticket).await?.into_result()?;
+    /// # Ok(()) }
+    /// ```
     pub async fn outcome<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -511,6 +576,22 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`OutcomeError`] as [`outcome`](Self::outcome) does.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// match mesh.outcome_within(&ticket, Duration::from_secs(2)).await? {
+    ///     Some(outcome) => println!("{} bytes", outcome.into_result()?),
+    ///     None => println!("job {} has not finished yet", ticket.id()),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn outcome_within<J: Job>(
         &self,
         ticket: &Ticket<J>,
@@ -539,6 +620,20 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails. The job may or may not have been
     /// cancelled, and it is safe to call this again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// mesh.cancel(&ticket).await?;
+    /// // A job that had already started may still succeed.
+    /// let was_in_time = mesh.outcome(&ticket).await? == Outcome::Cancelled;
+    /// # Ok(()) }
+    /// ```
     pub async fn cancel<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         self.cancel_all(vec![ticket.id()]).await.map(|cancelled| !cancelled.is_empty())
     }
@@ -576,6 +671,20 @@ impl Mesh {
     ///
     /// Returns [`StoreError`] if the store request fails. The job may or may not have been
     /// requeued, and it is safe to call this again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// # let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// if let Outcome::Failed { .. } = mesh.outcome(&ticket).await? {
+    ///     mesh.retry(&ticket).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn retry<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         self.retry_all(vec![ticket.id()]).await.map(|retried| !retried.is_empty())
     }
@@ -701,6 +810,18 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns [`QueueError`] if the name is invalid or the store request fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn replace_mail_server() {}
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// mesh.pause_queue("mail").await?;
+    /// replace_mail_server().await;
+    /// mesh.resume_queue("mail").await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn pause_queue(&self, queue: impl AsRef<str>) -> Result<bool, QueueError> {
         Ok(self.shown(self.admin().set_paused(QueueName::new(queue)?, true).await?))
     }
@@ -764,6 +885,22 @@ impl Mesh {
     /// Events arrive in order. A reader that falls 256 items behind misses events. It then receives
     /// the number of missed events, followed by a new snapshot. The stream ends when the node
     /// stops.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// use futures_util::StreamExt;
+    ///
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut events = mesh.events();
+    /// while let Some(delivery) = events.next().await {
+    ///     if let Delivery::Event(event) = delivery {
+    ///         println!("{}: {:?}", event.member.id, event.change);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn events(&self) -> impl Stream<Item = MembershipDelivery> + Send + Unpin + use<> {
         let (subscribe, mut receiver) = SubscribeMembership::channel(EVENTS_WAITING);
         self.0.wired.members.do_send(subscribe);
@@ -1028,6 +1165,17 @@ impl Mesh {
     /// The shutdown continues even if the returned future is dropped after its first poll. If this
     /// is called more than once, the earliest deadline applies and every caller receives the same
     /// report.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # use std::time::Duration;
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let report = mesh.shutdown(Duration::from_secs(30)).await;
+    /// println!("{report:?}");
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "drain")]
     pub async fn shutdown(&self, deadline: Duration) -> ShutdownReport {
         self.0.shutdown.run(deadline).await

@@ -19,6 +19,22 @@ impl Mesh {
     /// # Errors
     /// Returns a [`SignalError`] if the request is invalid, if the job is unknown, has finished or has
     /// too many unread signals, or if the store fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// use meshwork::SendSignal;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Order(u64);
+    /// # impl Job for Order { const NAME: &'static str = "order"; type Output = (); }
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Paid { cents: u64 }
+    /// # impl meshwork::Signal for Paid { const NAME: &'static str = "paid"; }
+    ///
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// let order = mesh.enqueue(Enqueue::new(&Order(7))).await?;
+    /// mesh.signal(SendSignal::new(&order, &Paid { cents: 500 }).id("event-81")).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn signal(&self, signal: SendSignal) -> Result<JobId, SignalError> {
         crate::handler::effects::may_send()?;
         self.admin().signal(signal).await
@@ -102,6 +118,26 @@ impl Mesh {
     ///
     /// The job may run on any node. The stream reads the store twice per second while you poll it, so it
     /// skips values that last for less than that.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// use futures_util::StreamExt;
+    /// use meshwork::JobUpdate;
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
+    /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
+    ///
+    /// # async fn example(mesh: Mesh) -> Result<(), Box<dyn std::error::Error>> {
+    /// # let ticket = mesh.enqueue(Enqueue::new(&Resize(7))).await?;
+    /// let mut updates = mesh.follow(&ticket);
+    /// while let Some(update) = updates.next().await {
+    ///     if let JobUpdate::Progress(progress) = update? {
+    ///         println!("{} of {}", progress.done, progress.total);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "watch")]
     pub fn follow<J: Job<Output: Send>>(
         &self,
