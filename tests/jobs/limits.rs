@@ -32,7 +32,14 @@ async fn deliver(hook: Webhook, calls: Data<Arc<Calls>>) -> Result<(), JobError>
         *counts = change(*counts);
     };
     count(|[running, peak, starts]| [running + 1, peak.max(running + 1), starts + 1]);
-    tokio::time::sleep(Duration::from_millis(20)).await;
+    // On a busy machine, a second job can take longer to start than this one takes to run.
+    for _ in 0..25 {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let [_, peak, _] = calls.0.lock().unwrap()[&hook.customer];
+        if peak > 1 || hook.fails {
+            break;
+        }
+    }
     count(|[running, peak, starts]| [running - 1, peak, starts]);
     if hook.fails { Err(JobError::retry("503")) } else { Ok(()) }
 }
