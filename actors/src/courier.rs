@@ -21,13 +21,13 @@ use meshwork_protocol::member::Member;
 use meshwork_protocol::transport::parcels::{Backoffs, Failure};
 use tokio::sync::mpsc;
 
+use crate::courier::inbound::{Attach, Inbound};
+use crate::courier::outbound::{Outbound, Queue};
+use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
 use crate::transport::channel::Endpoint;
-use crate::courier::inbound::{Attach, Inbound};
-use crate::courier::outbound::{Outbound, Queue};
-use crate::courier::services::Services;
 use crate::transport::links::{Connector, LinkError};
 use crate::transport::messages::{Dispatch, Unsent, UnsentCause};
 

@@ -1,11 +1,11 @@
 //! Connects the courier, which carries the traffic of applications between nodes.
 
 use actix::prelude::*;
+use meshwork_actors::courier::services::{ServiceRecipients, Services};
+use meshwork_actors::courier::{Courier, Setup};
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::runtime::start::Unstarted;
 use meshwork_actors::transport::channel::Endpoint;
-use meshwork_actors::courier::services::{ServiceRecipients, Services};
-use meshwork_actors::courier::{Courier, Setup};
 use meshwork_actors::transport::messages::{LinkLost, Parcels, Unsent};
 use meshwork_protocol::wire::parcel::Service;
 

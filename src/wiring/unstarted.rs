@@ -3,6 +3,7 @@
 //! Actors that send messages to each other can therefore receive each other's addresses at construction,
 //! with no second initialization step.
 
+use meshwork_actors::courier::Courier;
 use meshwork_actors::durable::actor_host::ActorHost;
 use meshwork_actors::durable::actor_shard::ActorShard;
 use meshwork_actors::jobs::deque_owner::DequeOwner;
@@ -19,7 +20,6 @@ use meshwork_actors::membership::swim_prober::SwimProber;
 use meshwork_actors::runtime::overseer::Overseer;
 use meshwork_actors::runtime::start::Unstarted;
 use meshwork_actors::singletons::SingletonRouter;
-use meshwork_actors::courier::Courier;
 
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{ACTORS, CONTROL, TENANT, WORK, Wiring};

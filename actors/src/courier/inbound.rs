@@ -14,9 +14,9 @@ use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt};
 use tokio::sync::mpsc;
 
+use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::transport::channel::{Channel, Reader};
-use crate::courier::services::Services;
 use crate::transport::links::LinkError;
 use crate::transport::messages::Parcels;
 

@@ -16,10 +16,10 @@ use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt, Service};
 use meshwork_protocol::wire::stream::StealFrame;
 use tokio::sync::Notify;
 
+use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::transport::channel::{Endpoint, Reader, Writer};
-use crate::courier::services::Services;
 use crate::transport::links::{Connector, LinkError};
 
 /// The payloads for one peer.

@@ -42,8 +42,8 @@ use self::reports::Reports;
 pub use self::requests::StoreRecipients;
 use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
 use crate::jobs::attempt::{Alive, Polling};
-use crate::jobs::messages::{News, 
-    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, NudgeNodes, RequestFailed,
+use crate::jobs::messages::{
+    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, News, NudgeNodes, RequestFailed,
 };
 use crate::jobs::records;
 use crate::runtime::clock::unix_ms;

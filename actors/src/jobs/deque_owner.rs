@@ -57,9 +57,9 @@ use tokio::sync::oneshot;
 
 pub use self::requests::StoreRecipients;
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
-use crate::jobs::messages::{News, 
+use crate::jobs::messages::{
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, JobEvent, LowWater,
-    NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
+    News, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
     ReleasePermits, Reports, RequestFailed, Run, Settle, Surrender,
 };
 use crate::jobs::records;

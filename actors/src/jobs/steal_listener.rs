@@ -24,11 +24,11 @@ use meshwork_protocol::wire::datagram::Sender;
 use meshwork_protocol::wire::stream::{Offer, StealFrame, StreamError};
 use tokio::net::TcpListener;
 
+use crate::courier::inbound::Attach;
 use crate::jobs::messages::{Settle, Surrender};
 use crate::membership::member_table::{MemberTable, is_member};
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
-use crate::courier::inbound::Attach;
 use crate::transport::links::LinkError;
 use crate::transport::listener::{Admitted, listen};
 

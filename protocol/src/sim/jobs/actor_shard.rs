@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ledger::{Ledger, Letter, Version};
-use super::play::{Act, Play};
-use super::runner::{self, CANCEL_GRACE, POLL_EVERY};
 use super::messages::{Message, Part, ToActors};
 use super::output::Output;
+use super::play::{Act, Play};
+use super::runner::{self, CANCEL_GRACE, POLL_EVERY};
 use crate::durable::host::Input;
 use crate::durable::{Action, Cache, Decoded, Desk, Ran, Task, Turn};
 use crate::id::{Generation, Owner};
