@@ -137,14 +137,12 @@ async fn pair() -> [Node; 2] {
 #[actix::test]
 async fn round_trips_keep_one_connection_in_each_direction() {
     let [mut a, mut b] = pair().await;
-    let began = std::time::Instant::now();
     for n in 0..100_u32 {
         a.send("b", &n.to_le_bytes());
         let payload = b.next().await.unwrap();
         b.send("a", &payload);
         assert_eq!(a.next().await.unwrap(), n.to_le_bytes());
     }
-    println!("a round trip takes {:?}", began.elapsed() / 100);
     assert_eq!((a.dials(), b.dials()), (1, 1));
 }
 

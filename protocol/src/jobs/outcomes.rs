@@ -364,7 +364,7 @@ impl Machine for Outcomes {
             Input::Await { waiter, job } => self.wait(now, waiter, job, false),
             Input::AwaitNew { waiter, job } => self.wait(now, waiter, job, true),
             Input::AwaitOwn { waiter, job, handler } => {
-                self.wait_for_own(now, waiter, job, handler)
+                self.wait_for_own(now, waiter, job, handler);
             }
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),

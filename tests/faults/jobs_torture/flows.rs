@@ -79,6 +79,8 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
         return cx.continue_with(&Flow { fails, run: 2, is_rewound }).await;
     }
     cx.compensate("undo", entry("undone")).await?;
+    // A rewind keeps this step, so it repeats the call under the same id.
+    let id = cx.step("id", async { Ok(JobId::new()) }).await?;
     // Each attempt would fail with another text.
     let declined = cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token())) });
     let declined = declined.await.unwrap_err().to_string();
@@ -89,7 +91,6 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
         cx.start_detached("wrong", entry("diverged")).await?;
     }
     // The first try has a new id, and so goes straight to the actor.
-    let id = cx.step("id", async { Ok(JobId::new()) }).await?;
     let call = Book::message("calls", &Entry(cx.id(), String::new())).id(id);
     cx.step("call", async { Ok(cx.mesh()?.call(call).await?) }).await?;
     // The first signal races with this timeout. A lost one makes the job sleep beyond the test.

@@ -22,7 +22,7 @@ use meshwork_test_support::specimens::{
 };
 
 /// A length, and a prefix without a key: all that a stranger ever gets.
-const REFUSAL: &[u8] = b"\0\0\0\x04mw\x05\0";
+const REFUSAL: &[u8] = b"\0\0\0\x04mw\x06\0";
 
 #[actix::test]
 async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {

@@ -33,8 +33,8 @@ async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
         vec![0x6d; 60_000],
     ];
     rubbish.extend((1..good.len()).map(|len| good[..len].to_vec()));
-    // Each bit of the header.
-    rubbish.extend(damaged(&good).take(64));
+    // Each bit of the header, unless it gives the version of a neighbouring release, which is valid.
+    rubbish.extend(damaged(&good).take(64).filter(|it| it[2].abs_diff(good[2]) != 1));
     rubbish.extend((0..100).map(|_| (0..random.usize(0..1_400)).map(|_| random.u8(..)).collect()));
     attacker.is_refused(rubbish).await;
     cluster.end_unharmed().await;

@@ -99,7 +99,7 @@ impl Jobs {
                 }
                 Effect::Send(node, body) => self.outputs.push_back(Output::Hint(node, body)),
                 Effect::Host(tidings) => {
-                    self.post_to_host(Part::Deque, host::Input::Tidings(tidings))
+                    self.post_to_host(Part::Deque, host::Input::Tidings(tidings));
                 }
                 Effect::Quarantine(change) => self.quarantine_changes.push(change),
                 Effect::Retake { offer, request } => self.ask(Call::Retake(offer, request)),

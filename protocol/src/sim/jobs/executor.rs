@@ -56,7 +56,7 @@ impl Jobs {
                     self.ask(Call::Release(Release { owner, claims }));
                 }
                 Effect::Slot { serial, is_granted } => {
-                    self.runner.slot_changed(now, serial, is_granted)
+                    self.runner.slot_changed(now, serial, is_granted);
                 }
                 Effect::Idle => {}
             }

@@ -118,7 +118,7 @@ impl Ledger {
         match deed {
             Deed::Read | Deed::Write => {}
             Deed::Pay(to) => {
-                send(JobSpec { key: Some(to.clone()), ..child("sent", Deed::Write, Some(to)) })
+                send(JobSpec { key: Some(to.clone()), ..child("sent", Deed::Write, Some(to)) });
             }
             Deed::Arm { name, ms, ticks } => {
                 let first = job.id.child("timer");
