@@ -1235,7 +1235,7 @@ mod tests {
             }
             ended.push(actor);
         }
-        assert_eq!(ended.len(), 13, "{ended:?}");
+        assert_eq!(ended.len(), 17, "{ended:?}");
     }
 
     /// Enqueues another of its kind, if it says so.

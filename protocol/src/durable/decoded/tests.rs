@@ -123,7 +123,7 @@ fn nested_fields_follow_their_items_through_any_change() {
             record = match is_new {
                 true => change(record, 0, |it: &mut Carts<New>| it.clone_from(&expected)),
                 false => change(record, 0, |it: &mut Carts<Old>| {
-                    *it = serde_json::from_str(&json).unwrap()
+                    *it = serde_json::from_str(&json).unwrap();
                 }),
             };
             assert_eq!(read::<Carts<New>>(&record), json, "seed {seed}");

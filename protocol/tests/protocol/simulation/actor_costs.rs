@@ -96,8 +96,9 @@ fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
 
 #[test]
 fn slow_actors_and_backlogs_delay_no_other_actor() {
+    type Add<'a> = &'a dyn Fn(&mut World, usize) -> JobId;
     let other = |order| Order { tenant: "other".parse().unwrap(), ..order };
-    let loads: [(usize, &dyn Fn(&mut World, usize) -> JobId); 3] = [
+    let loads: [(usize, Add<'_>); 3] = [
         (300, &|world, n| world.submit(n % 3, job(10_000))),
         (60, &|world, n| world.message(n % 3, Path::Call, to(10 + n, 10_000), Deed::Write)),
         (1_200, &|world, n| world.message(n % 3, Path::Enqueue, other(to(n, 10_000)), Deed::Write)),

@@ -67,7 +67,7 @@ fn deploy(world: &mut World, rng: &mut Rng, host: HostIx, versions: &[Version]) 
 }
 
 impl Scenario {
-    fn new(seed: u64, config: JobsConfig) -> Self {
+    fn new(seed: u64, mut config: JobsConfig) -> Self {
         let (mut rng, mut sharing) = (Rng::with_seed(seed ^ 0xac70), Sharing::default());
         let one = Limits { concurrency: Some(1), rate: None };
         match rng.u8(..10) {
@@ -79,7 +79,8 @@ impl Scenario {
         }
         let versions = &VERSIONS[..rng.usize(..4).max(1)];
         let prepare = |world: &mut World, host| deploy(world, &mut rng, host, versions);
-        let mut world = mesh_with(seed, JobsConfig { sharing, ..config }, prepare);
+        config.sharing = sharing;
+        let mut world = mesh_with(seed, config, prepare);
         match rng.u8(..10) {
             0 => world.set_limit(LimitTarget::tenant("default"), Limit::new().concurrency(2)),
             1 => world.set_limit(LimitTarget::queue("mail"), Limit::new().concurrency(1)),
@@ -151,7 +152,7 @@ impl Scenario {
             9..=11 => (0..NODES).for_each(|host| world.set_store_reachable(host, true)),
             12..=15 => world.set_paused(mail(), rng.u8(..4) == 0),
             16..=18 => {
-                sent.iter().rev().skip(rng.usize(..8)).take(1).for_each(|job| world.cancel(*job))
+                sent.iter().rev().skip(rng.usize(..8)).take(1).for_each(|job| world.cancel(*job));
             }
             // Long enough for leases to expire and for the ring to change.
             19 => world.run_for(ms(rng.u64(..5_000))),

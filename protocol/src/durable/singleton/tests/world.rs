@@ -53,6 +53,7 @@ pub(super) struct World {
 }
 
 impl World {
+    #[expect(clippy::print_stdout, reason = "a failed test shows its last seed")]
     pub(super) fn new(seed: u64) -> Self {
         println!("seed {seed}");
         let owner = |name| Owner { node: NodeId::new(name).unwrap(), generation: Generation(1) };
@@ -133,7 +134,7 @@ impl World {
             match effect {
                 Effect::Read => assert!(node.pending.replace(Pending::Record).is_none()),
                 Effect::Write(next) => {
-                    assert!(node.pending.replace(Pending::Write(next)).is_none())
+                    assert!(node.pending.replace(Pending::Write(next)).is_none());
                 }
                 Effect::Start(generation, token) => {
                     assert!(node.actor.replace(generation).is_none());
