@@ -20,7 +20,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::resume::ResumeFlow;
+use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
@@ -139,6 +139,7 @@ store_handle! {
     steps: ReadSteps,
     flow: ReadFlow,
     resume_flow: ResumeFlow,
+    read_events: ReadEvents,
     continue_flow: Continue,
     rewind: Rewind,
     read_turn: ReadTurn,

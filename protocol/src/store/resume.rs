@@ -1,4 +1,4 @@
-//! The request by which an attempt reads only what has changed since an earlier one.
+//! The requests by which an attempt reads only what has changed since an earlier one.
 //!
 //! Each step carries the fencing token that its job had when the step last changed. A node that has
 //! [kept](crate::flow::cache) the steps which it read under some token needs only those with that token
@@ -12,6 +12,7 @@
 
 use std::sync::Arc;
 
+use super::mailbox::Source;
 use super::requests::Request;
 use super::runs::StoredFlow;
 use crate::id::{FencingToken, JobId};
@@ -48,4 +49,33 @@ pub struct FlowChanges {
     pub now_ms: u64,
     /// The names of the quiet waits among the steps of `flow`, in any order.
     pub quiet: Vec<Arc<str>>,
+}
+
+/// Reads when the events of a flow happened, so that a late attempt can pass them on in their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadEvents {
+    /// The job.
+    pub job: JobId,
+    /// The sources whose arrivals are wanted, each once.
+    pub sources: Vec<Source>,
+    /// The names of the sleeps and open waits whose deadlines are wanted, each once.
+    pub steps: Vec<Arc<str>>,
+}
+
+impl Request for ReadEvents {
+    /// The default, if the job is unknown.
+    type Response = Events;
+}
+
+/// The response to a [`ReadEvents`].
+///
+/// Times are in milliseconds since the Unix epoch: the store's wall-clock time, less the event's age by
+/// its monotonic clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Events {
+    /// The arrival of each signal that a wait can still receive, and the last end among the children of
+    /// each ready source. They are ordered by time, and then as their (last) entries were added.
+    pub arrivals: Vec<(Source, u64)>,
+    /// The deadlines that have passed, in the order of the request.
+    pub deadlines: Vec<(Arc<str>, u64)>,
 }

@@ -1,6 +1,7 @@
 //! Reads the mailbox of a job.
 
 use meshwork_protocol::store::mailbox::{MailRecord, PeekSignals, ReadMailbox, Source};
+use meshwork_protocol::store::resume::{Events, ReadEvents};
 use tokio_postgres::Row;
 
 use super::reads::Read;
@@ -44,5 +45,27 @@ impl Read for ReadMailbox {
             Ok(MailRecord { source, id: row.try_get(1)?, at_ms, pending, undelivered })
         };
         rows.iter().map(record).collect()
+    }
+}
+
+impl Read for ReadEvents {
+    fn query(&self) -> Step<'_> {
+        let sources: Vec<&str> = self.sources.iter().map(|it| it.0.as_str()).collect();
+        let steps: Vec<&str> = self.steps.iter().map(|it| &**it).collect();
+        step!("SELECT * FROM meshwork.read_events($1, $2, $3)", uuid(&self.job), sources, steps)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Events, RowError> {
+        let mut events = Events::default();
+        for row in rows {
+            let (is_deadline, name): (bool, &str) = (row.try_get(0)?, row.try_get(1)?);
+            let at_ms = unsigned(row.try_get(2)?)?;
+            if is_deadline {
+                events.deadlines.push((name.into(), at_ms));
+            } else {
+                events.arrivals.push((Source(name.into()), at_ms));
+            }
+        }
+        Ok(events)
     }
 }

@@ -86,7 +86,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::resume::ResumeFlow;
+use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
@@ -292,7 +292,7 @@ tasks! {
     Jobs, Write: ReadSchedules;
     Bulk, Write: SwapSchedule, Rewind;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
-    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals;
+    Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     // These follow the changes that the node sent before them.

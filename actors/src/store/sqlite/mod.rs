@@ -26,6 +26,7 @@ mod due;
 mod dump;
 mod duplicates;
 mod ends;
+mod events;
 mod family;
 mod gates;
 mod holds;

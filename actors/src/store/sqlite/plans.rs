@@ -20,7 +20,7 @@ use super::reads::{CLAIMS_OF, LOOKUP, NEXT_DUE, UNSERVED};
 use super::replay::{CANDIDATE, DEPENDANTS, LINKS};
 use super::waits::WAITS;
 use super::whole::{BY_ID, BY_SEQ};
-use super::{family, holds, hosting, mailbox, roster, scan, signals, timers, unwinding};
+use super::{events, family, holds, hosting, mailbox, roster, scan, signals, timers, unwinding};
 
 fn plan(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
@@ -286,6 +286,9 @@ fn signals_polls_and_ends_do_not_read_the_history_of_a_flow() {
         (mailbox::READY, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
         (mailbox::OPEN_WAITS, "meshwork_open_waits (job=? AND token=?)"),
         (family::FINISHED, "meshwork_mailboxes (job=? AND source>? AND source<?)"),
+        (events::SIGNALS, "meshwork_mailboxes (job=? AND source=? AND is_read=?)"),
+        (events::CHILDREN, "meshwork_mailboxes (job=? AND source=?)"),
+        (events::DEADLINE, "(job=? AND name=?)"),
         (family::REPORT, "(child=?)"),
         (holds::IS_HELD, "meshwork_held_keys (tenant=? AND serial_key=?)"),
         (holds::PLACES, "serial_keys (tenant=? AND serial_key=?)"),

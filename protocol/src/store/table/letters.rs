@@ -116,6 +116,16 @@ impl Letters {
         if source.signal_name().is_some() { Some(first) } else { unread.last()?.0 }
     }
 
+    /// Returns the time and number of each unread signal of `source`, or the highest ones among its jobs
+    /// if all have finished.
+    pub(super) fn arrivals(&self, source: &Source) -> Vec<(u64, u64)> {
+        let unread = self.unread.get(source).into_iter().flatten();
+        if source.signal_name().is_some() {
+            return unread.filter_map(|&(ms, nth)| Some((ms?, nth))).collect();
+        }
+        Vec::from_iter(self.ready_ms(source).zip(unread.map(|(_, nth)| *nth).max()))
+    }
+
     /// Returns the number of the oldest unread signal of `source`, or those of all its jobs in order.
     pub(super) fn next_of(&self, source: &Source) -> Vec<u64> {
         let count = if source.signal_name().is_some() { 1 } else { usize::MAX };

@@ -5,7 +5,7 @@ use super::step_list::StoredStep;
 use super::{Apply, JobTable, Row};
 use crate::id::JobId;
 use crate::job::JobState;
-use crate::store::clock::StoreTime;
+use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::limits::{
     CHECKED_SIGNALS_MAX, LISTED_MAIL_MAX, MAIL_NOTICES_MAX, UNREAD_SIGNALS_MAX,
@@ -14,6 +14,7 @@ use crate::store::mailbox::{
     MailRecord, PeekSignals, PostSignal, Posted, ReadMailbox, Receiver, Source, first_ready,
 };
 use crate::store::requests::{Insert, NewJob};
+use crate::store::resume::{Events, ReadEvents};
 
 impl Row {
     /// Returns the source that answers a wait, if one is ready.
@@ -172,5 +173,25 @@ impl Apply<ReadMailbox> for JobTable {
         records.sort_by_key(|record| !record.pending);
         records.truncate(LISTED_MAIL_MAX);
         Ok(records)
+    }
+}
+
+impl Apply<ReadEvents> for JobTable {
+    fn apply(&mut self, now: StoreTime, m: &ReadEvents) -> StoreResult<Events> {
+        let Some(row) = self.seqs.get(&m.job).map(|seq| &self.rows[seq]) else {
+            return Ok(Events::default());
+        };
+        let mut arrivals = Vec::new();
+        for source in &m.sources {
+            arrivals.extend(row.mail.arrivals(source).into_iter().map(|it| (it, source)));
+        }
+        arrivals.sort_unstable();
+        let wall_ms = |ms| now.wall_ms(DueTime { clock: ClockKind::Steady, ms });
+        let arrivals = arrivals.into_iter().map(|((ms, _), it)| (it.clone(), wall_ms(ms)));
+        let deadlines = m.steps.iter().filter_map(|name| {
+            let deadline = row.steps.get(name)?.wakes.filter(|it| now.until(*it) == 0)?;
+            Some((name.clone(), now.wall_ms(deadline)))
+        });
+        Ok(Events { arrivals: arrivals.collect(), deadlines: deadlines.collect() })
     }
 }

@@ -642,7 +642,11 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
                 let _unread = both!(mailbox::PeekSignals { job, source: entry.source.clone() });
             }
             let _kin = both!(kin::ReadKin { job });
-            gives_nothing!(ReadSteps::all(job))
+            let sources = mail.into_iter().flatten().map(|it| it.source);
+            let sources: BTreeSet<_> = sources.filter(|it| !it.0.starts_with("undo ")).collect();
+            let steps = both!(ReadSteps::all(job)).unwrap_or_default();
+            let steps = steps.into_iter().rev().map(|it| it.name).collect();
+            gives_nothing!(resume::ReadEvents { job, sources: Vec::from_iter(sources), steps })
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),

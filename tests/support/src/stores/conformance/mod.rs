@@ -261,6 +261,7 @@ cases! {
         a_step_claims_its_children_unless_something_holds_them_back,
         a_quiet_wait_wakes_its_job_once_without_another_poll,
         changes_add_up_to_the_whole_flow,
+        events_are_listed_in_their_order_by_the_wall_clock,
     }
     runs {
         continuing_keeps_keys_and_signals_and_drops_the_rest,

@@ -3,9 +3,9 @@
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::id::{FencingToken, Owner};
 use meshwork_protocol::job::{JobSpec, JobState};
-use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::mailbox::{Source, Tie};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
+use meshwork_protocol::store::resume::{Events, FlowChanges, ReadEvents, ResumeFlow};
 use meshwork_protocol::store::runs::Rewind;
 use meshwork_protocol::store::*;
 
@@ -137,4 +137,41 @@ pub(super) async fn changes_add_up_to_the_whole_flow(t: Subject) {
             assert!(!unread.iter().any(|it| it.starts_with(&wait.awaits[0])), "round {round}");
         }
     }
+}
+
+pub(super) async fn events_are_listed_in_their_order_by_the_wall_clock(t: Subject) {
+    let sources = ["signal a", "signal b", "children done", "children open", "children none"];
+    let read = ReadEvents {
+        job: id(1),
+        sources: sources.map(|it| Source(it.into())).into(),
+        steps: ["none", "now", "later", "wait", "answered", "past"].map(Into::into).to_vec(),
+    };
+    assert_eq!(ask(&t.store, read.clone()).await, Ok(Events::default()));
+    let (a, held) = (running(&t).await, claim(1, 1));
+    tie(&t, held, "done", Tie::Attached, vec![spec(2), spec(3)]).await;
+    tie(&t, held, "open", Tie::Attached, vec![spec(4), spec(5)]).await;
+    run(&t, &a).await;
+    for (name, ms) in [("past", 3), ("other", 3), ("now", 10), ("later", 11)] {
+        ask(&t.store, SaveStep::new(held, name, StepValue::SleepMs(ms))).await.unwrap();
+    }
+    for (n, name) in (0..).zip(["a", "b", "a", "other"]) {
+        send(&t, name, n).await;
+    }
+    poll(&t, held, "answered", &["signal a"], Some(1)).await;
+    poll(&t, held, "wait", &["signal x"], Some(2)).await;
+    finish(&t.store, vec![succeeded(3, 1), succeeded(4, 1)]).await;
+    t.clock.advance(5 * MS);
+    send(&t, "a", 4).await;
+    finish(&t.store, vec![succeeded(2, 1)]).await;
+    t.clock.advance(5 * MS);
+    t.clock.set_time_of_day(-700);
+
+    let start_ms = START_MS - 700;
+    let arrivals = [("signal b", 0), ("signal a", 0), ("children done", 5), ("signal a", 5)];
+    let deadlines = [("now", 10), ("wait", 2), ("past", 3)];
+    let expected = Events {
+        arrivals: arrivals.map(|(it, ms)| (Source(it.into()), start_ms + ms)).to_vec(),
+        deadlines: deadlines.map(|(it, ms)| (it.into(), start_ms + ms)).to_vec(),
+    };
+    assert_eq!(ask(&t.store, read).await, Ok(expected));
 }

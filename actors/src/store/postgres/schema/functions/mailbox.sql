@@ -198,3 +198,25 @@ BEGIN
     RETURN CASE WHEN it.node IS NULL THEN false WHEN it.owner = caller THEN true
         ELSE pg_notify('meshwork', concat_ws(' ', it.node, 'mail', of_job, of_source)) IS NULL END;
 END $$;
+
+-- Returns the entries of `Events`, each kind in its order. Of the copies of a signal, the first one counts.
+CREATE OR REPLACE FUNCTION meshwork.read_events(flow uuid, sources text[], steps text[])
+RETURNS TABLE (is_deadline boolean, subject text, happened_ms bigint) LANGUAGE plpgsql
+{INDEX_PLANS} {LOOKUP_JOINS} AS $$
+DECLARE
+    c record := meshwork.clock();
+BEGIN
+    RETURN QUERY SELECT e.is_step, e.name, greatest(e.ms - c.steady_ms + c.unix_ms, 0) FROM (
+        SELECT false AS is_step, u.name, a.ms, a.nth FROM unnest(sources) u(name) CROSS JOIN LATERAL (
+            SELECT (array_agg(m.ready_ms ORDER BY m.seq))[1] AS ms, min(m.seq) AS nth FROM meshwork.mail m
+            WHERE u.name LIKE 'signal %' AND meshwork.is_pending(m) AND m.job::text || m.source = flow::text || u.name
+                AND NOT EXISTS (SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, flow, u.name, m.id) AND r.is_read OFFSET 0)
+            GROUP BY m.id
+            UNION ALL SELECT max(m.ready_ms), max(m.seq) FROM meshwork.mail m
+            WHERE u.name NOT LIKE 'signal %' AND NOT meshwork.has_pending(flow, u.name) AND m.job = flow AND m.source = u.name HAVING count(*) > 0
+        ) a
+        UNION ALL SELECT true, u.name, d.wake_ms, u.nth FROM unnest(steps) WITH ORDINALITY u(name, nth) CROSS JOIN LATERAL (
+            SELECT w.wake_ms FROM meshwork.steps w WHERE w.job = flow AND w.name = u.name AND w.wake_ms <= c.steady_ms OFFSET 0
+        ) d
+    ) e ORDER BY CASE WHEN NOT e.is_step THEN e.ms END, e.nth;
+END $$;

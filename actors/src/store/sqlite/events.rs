@@ -1,0 +1,48 @@
+//! Reads when the events of a flow happened.
+
+use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::resume::{Events, ReadEvents};
+use rusqlite::OptionalExtension;
+
+use super::columns::{number, unsigned};
+use super::database::Tx;
+use super::operation::{Operation, Precedence, Reply};
+
+pub(super) const SIGNALS: &str = "
+    SELECT ready_ms, seq FROM meshwork_mail INDEXED BY meshwork_mailboxes
+    WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND source = ?2 AND is_read = 0";
+pub(super) const CHILDREN: &str = "
+    SELECT max(ready_ms), max(seq) FROM meshwork_mail INDEXED BY meshwork_mailboxes
+    WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND source = ?2 GROUP BY source HAVING count(ready_ms) = count(*)";
+pub(super) const DEADLINE: &str = "
+    SELECT wake_ms FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1) AND name = ?2 AND wake_ms <= ?3";
+
+impl Operation for ReadEvents {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let wall_ms = |ms| tx.now.wall_ms(DueTime { clock: ClockKind::Steady, ms });
+        let (job, mut arrivals, mut deadlines) = (self.job.as_bytes(), Vec::new(), Vec::new());
+        for source in &self.sources {
+            let sql = if source.signal_name().is_some() { SIGNALS } else { CHILDREN };
+            let mut read = tx.connection.prepare_cached(sql)?;
+            let mut rows = read.query((job, &source.0))?;
+            while let Some(row) = rows.next()? {
+                arrivals.push((unsigned(row, 0)?, unsigned(row, 1)?, source));
+            }
+        }
+        arrivals.sort_unstable();
+        let arrivals = arrivals.into_iter().map(|(ms, _, it)| (it.clone(), wall_ms(ms))).collect();
+        let mut read = tx.connection.prepare_cached(DEADLINE)?;
+        for name in &self.steps {
+            let step = (job, name, number(tx.now.steady_ms));
+            let passed = read.query_row(step, |row| unsigned(row, 0)).optional()?;
+            deadlines.extend(passed.map(|ms| (name.clone(), wall_ms(ms))));
+        }
+        Ok(Ok(Events { arrivals, deadlines }))
+    }
+}
