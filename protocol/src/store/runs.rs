@@ -98,7 +98,8 @@ pub enum Continued {
 /// A dead or cancelled flow is requeued as by a [`Replay`](super::Replay). An unfinished one loses its
 /// unstarted claim, attempts, charges and error. The flow keeps its arguments and version.
 ///
-/// - Signals that the discarded waits had received are unread again, in their old order.
+/// - Signals that the discarded waits had received are unread again, in their old order. So are those
+///   of the waits that a discarded step has [deleted](super::SaveStep::forgets).
 /// - Attached children of the discarded steps are cancelled with their descendants, and can never be
 ///   retried. Detached ones go on. Neither kind is the flow's child any longer.
 /// - Compensations of the discarded steps stay registered, because their effects have happened. A step

@@ -38,7 +38,7 @@ pub struct SaveStep {
     /// The version of the handler, which is stored as the flow's together with a new step.
     pub version: Option<u32>,
     /// The names of steps that are deleted together with the storing of a new step. Signals that they
-    /// have received stay received, even after a rewind.
+    /// have received count as received by the new step, so a rewind that discards it restores them.
     pub forgets: Vec<Arc<str>>,
 }
 

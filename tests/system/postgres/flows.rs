@@ -384,9 +384,12 @@ async fn a_rewind_restores_signals_that_were_received_before_the_migration() {
         Ok(Rewound::Done)
     );
     let mail = ask(store, ReadMailbox { job: id(1) }).await.unwrap();
-    assert!(mail.iter().filter(|it| it.pending).map(|it| &it.id).eq(["3"]), "{mail:?}");
-    let answer = poll(store, begin(store, &a, 1).await[0], "3", "signal s").await;
-    assert_eq!(answer, Saved::Answered(r#"{"source":"signal s","values":[[3]]}"#.into()));
+    assert!(mail.iter().filter(|it| it.pending).map(|it| &it.id).eq(["1", "3"]), "{mail:?}");
+    let held = begin(store, &a, 1).await[0];
+    for n in ["1", "3"] {
+        let expected = format!(r#"{{"source":"signal s","values":[[{n}]]}}"#);
+        assert_eq!(poll(store, held, n, "signal s").await, Saved::Answered(expected.into()));
+    }
 }
 
 /// Families that are all undone in the end, and what their attempts have observed.

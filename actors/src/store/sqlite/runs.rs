@@ -37,11 +37,12 @@ const CHANGED_STEPS: &str = "
 const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE job = ?1 AND is_quiet";
 const SET_ARGUMENTS: &str = "UPDATE jobs SET arguments = ?2 WHERE seq = ?1";
 const NEXT_RUN: &str = "UPDATE job_states SET run = coalesce(run, 1) + 1 WHERE seq = ?1";
-const START_AFRESH: [&str; 4] = [
+const START_AFRESH: [&str; 5] = [
     NEXT_RUN,
     "UPDATE job_states SET fresh_run = run, version = NULL, has_steps = 1 WHERE seq = ?1",
     "DELETE FROM meshwork_steps WHERE job = ?1",
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source NOT GLOB 'signal *'",
+    "UPDATE meshwork_mail SET kept_by = NULL, payload = NULL WHERE job = ?1 AND kept_by IS NOT NULL",
 ];
 const FORGET_SIGNALS: &str = "
     DELETE FROM meshwork_mail WHERE seq IN (
@@ -56,6 +57,9 @@ const LATER_CHILDREN: &str = "
 const DISCARD: &str = "
     DELETE FROM meshwork_steps WHERE job = ?1 AND seq + 0 >= ?2 RETURNING name, received, iif(received, result, NULL)";
 const RESTORE: &str = "UPDATE meshwork_mail SET is_read = 0, payload = ?2 WHERE seq = ?1";
+const RESTORE_KEPT: &str = "
+    UPDATE meshwork_mail SET is_read = 0, kept_by = NULL
+    WHERE job = ?1 AND kept_by IN (SELECT w.name FROM meshwork_steps w WHERE w.job = ?1 AND w.seq + 0 >= ?2)";
 const DROP_DETACHED: &str =
     "DELETE FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND NOT is_attached";
 const ADOPT: &str = "
@@ -198,6 +202,7 @@ fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Optio
 /// Deletes the steps from `first` on, restores the signals that they had received, and parts with their
 /// children.
 fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
+    tx.connection.prepare_cached(RESTORE_KEPT)?.execute((flow, first))?;
     let mut discard = tx.connection.prepare_cached(DISCARD)?;
     let steps = discard.query_map((flow, first), |row| row.try_into())?;
     let steps: Vec<(String, Option<i64>, Option<String>)> = steps.collect::<Result<_, _>>()?;

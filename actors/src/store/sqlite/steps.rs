@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meshwork_protocol::store::mailbox::{Source, TIMED_OUT};
+use meshwork_protocol::store::mailbox::{Arrival, Source, TIMED_OUT};
 use meshwork_protocol::store::{ReadSteps, SaveStep, Saved, StepRecord, StepValue};
 use rusqlite::{OptionalExtension, Row};
 
@@ -19,7 +19,10 @@ const RUNNING: &str = "
     FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = 3 AND s.token = ?2";
 const MARK: &str = "
     UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version) WHERE seq = ?1";
-const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2";
+const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2 RETURNING received, iif(received, result, NULL)";
+const KEEP_SIGNALS: &str = "
+    UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET kept_by = ?3, payload = coalesce(payload, ?5)
+    WHERE job = ?1 AND source GLOB 'signal *' AND (kept_by = ?2 OR seq = ?4)";
 const SAVE: &str = "
     INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 const POLL: &str = "
@@ -62,7 +65,7 @@ impl Operation for SaveStep {
         let children = if has_new_jobs { tie_jobs(tx, job, self)? } else { Vec::new() };
         if is_new {
             for name in &self.forgets {
-                tx.connection.prepare_cached(FORGET)?.execute((job, name))?;
+                forget(tx, job, name, &self.name)?;
             }
             let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
             let (at_ms, result) = (number(tx.now.unix_ms), self.value.result());
@@ -80,6 +83,16 @@ impl Operation for SaveStep {
             _ => Saved::of_children(children),
         }))
     }
+}
+
+/// Deletes the step `name`, whose signals then count as received by the step `heir`.
+fn forget(tx: &Tx<'_>, job: i64, name: &str, heir: &str) -> rusqlite::Result<()> {
+    let mut delete = tx.connection.prepare_cached(FORGET)?;
+    let step: Option<(Option<i64>, Option<String>)> =
+        delete.query_row((job, name), |row| row.try_into()).optional()?;
+    let Some((received, result)) = step else { return Ok(()) };
+    let kept = (job, name, heir, received, result.as_deref().and_then(Arrival::payload));
+    tx.connection.prepare_cached(KEEP_SIGNALS)?.execute(kept).map(drop)
 }
 
 fn poll(

@@ -10,6 +10,8 @@ ALTER TABLE job_states ADD COLUMN undone INTEGER;
 
 -- The seq of the entry whose signal a wait has received.
 ALTER TABLE meshwork_steps ADD COLUMN received INTEGER;
+-- The name of the step that has deleted the wait which received this signal. The entry then has its payload again.
+ALTER TABLE meshwork_mail ADD COLUMN kept_by TEXT;
 CREATE INDEX meshwork_open_waits ON meshwork_steps (job, token) WHERE awaits IS NOT NULL;
 -- Whether an open wait is quiet. From now on every step has a `token`, under which it was last changed.
 ALTER TABLE meshwork_steps ADD COLUMN is_quiet INTEGER;

@@ -10,7 +10,6 @@ use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::UNREAD_SIGNALS_MAX;
-use crate::store::mailbox::Arrival;
 use crate::store::replay::{CheckReplay, Refusal, Replay};
 use crate::store::resume::{FlowChanges, ResumeFlow};
 use crate::store::rules::Charges;
@@ -40,9 +39,6 @@ impl JobTable {
     fn discard(&mut self, now: StoreTime, seq: u64, steps: Vec<StoredStep>) {
         let mut attached = Vec::new();
         for step in steps {
-            if let (Some(nth), Some(result)) = (step.received, &step.result) {
-                self.mail(seq).set_unread(nth, Arrival::payload(result).map(Into::into));
-            }
             for nth in self.mail(seq).started_by(&step.name) {
                 if let Some(child) = self.mail(seq).get(nth).and_then(Letter::attached) {
                     attached.push(child);
@@ -50,6 +46,9 @@ impl JobTable {
                 } else {
                     self.untie(seq, nth);
                 }
+            }
+            for (nth, payload) in step.into_signals() {
+                self.mail(seq).set_unread(nth, Some(payload));
             }
         }
         self.cancel_family(now, attached, true);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::id::FencingToken;
 use crate::store::clock::{DueTime, StoreTime};
-use crate::store::mailbox::Source;
+use crate::store::mailbox::{Arrival, Source};
 use crate::store::steps::StepRecord;
 
 #[derive(Clone, Debug)]
@@ -24,9 +24,19 @@ pub(super) struct StoredStep {
     pub(super) is_quiet: bool,
     /// The number of the signal's entry, if this is a wait that has received one.
     pub(super) received: Option<u64>,
+    /// The [signals](Self::into_signals) of the steps that this one has deleted.
+    pub(super) inherited: Vec<(u64, Arc<str>)>,
 }
 
 impl StoredStep {
+    /// Returns the number and payload of each signal that counts as received by this step.
+    pub(super) fn into_signals(mut self) -> Vec<(u64, Arc<str>)> {
+        if let (Some(nth), Some(result)) = (self.received, &self.result) {
+            self.inherited.extend(Arrival::payload(result).map(|it| (nth, Arc::<str>::from(it))));
+        }
+        self.inherited
+    }
+
     pub(super) fn record(&self, now: StoreTime) -> StepRecord {
         let left_ms = self.wakes.map(|due| now.until(due));
         StepRecord::new(self.name.clone(), self.attempt, self.at_ms, self.result.clone(), left_ms)

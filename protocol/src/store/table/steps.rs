@@ -50,9 +50,8 @@ impl Row {
     }
 
     fn new_step(&mut self, now: StoreTime, m: &SaveStep) -> StoredStep {
-        for name in &m.forgets {
-            self.steps.remove(name);
-        }
+        let forgotten = m.forgets.iter().filter_map(|name| self.steps.remove(name));
+        let inherited = forgotten.flat_map(StoredStep::into_signals).collect();
         self.version = m.version.unwrap_or(self.version);
         StoredStep {
             name: m.name.clone(),
@@ -64,6 +63,7 @@ impl Row {
             token: self.token,
             is_quiet: false,
             received: None,
+            inherited,
         }
     }
 }

@@ -100,9 +100,7 @@ pub(super) async fn a_cancelled_flow_stores_its_last_step_but_neither_polls_nor_
     ));
 }
 
-pub(super) async fn rewinding_restores_the_signals_of_discarded_but_not_forgotten_waits(
-    t: Subject,
-) {
+pub(super) async fn rewinding_restores_the_signals_of_discarded_and_forgotten_waits(t: Subject) {
     let a = running(&t).await;
     let odd = r#"{"b": "\u0000","values":[1.0]}"#;
     for (n, payload) in (0..).zip(["0", odd, "2", "3"]) {
@@ -123,10 +121,39 @@ pub(super) async fn rewinding_restores_the_signals_of_discarded_but_not_forgotte
     assert_eq!(names(&t).await, ["w0"]);
     assert!(matches!(flow(&t).await, StoredFlow { run: 2, fresh_run: 1, version: 7, .. }));
     assert_eq!(run(&t, &a).await, [id(1)]);
-    for (name, payload) in [("w1", odd), ("w2", "3"), ("w3", "4")] {
+    for (name, payload) in [("w1", odd), ("w2", "2"), ("w3", "3"), ("w4", "4")] {
         let saved = poll(&t, claim(1, 3), name, &["signal a"], None).await;
         assert_eq!(saved, answered("signal a", payload));
     }
+}
+
+pub(super) async fn the_signal_of_a_forgotten_wait_belongs_to_the_forgetting_step_until_the_run_ends(
+    t: Subject,
+) {
+    let a = running(&t).await;
+    let forget = async |token: u64, name: &str, forgotten: &str| {
+        let note = SaveStep { forgets: vec![forgotten.into()], ..step(claim(1, token), name) };
+        assert_eq!(ask(&t.store, note).await, Ok(Saved::Stored));
+    };
+    send(&t, "a", 1).await;
+    poll(&t, claim(1, 1), "w", &["signal a"], None).await;
+    for (name, forgotten) in [("first", "w"), ("note", "first"), ("later", "later")] {
+        forget(1, name, forgotten).await;
+    }
+    snooze(&t, claim(1, 1)).await;
+    assert_eq!(rewind(&t, 1, 1, "later").await, Rewound::Done);
+    assert!(pending(&t).await.is_empty());
+    assert_eq!(rewind(&t, 1, 2, "note").await, Rewound::Done);
+    run(&t, &a).await;
+    assert_eq!(poll(&t, claim(1, 4), "w", &["signal a"], None).await, answered("signal a", "1"));
+
+    forget(4, "note", "w").await;
+    assert_eq!(next_run(&t, claim(1, 4), 3).await, Continued::Done);
+    run(&t, &a).await;
+    forget(5, "note", "w").await;
+    snooze(&t, claim(1, 5)).await;
+    assert_eq!(rewind(&t, 1, 4, "note").await, Rewound::Done);
+    assert!(pending(&t).await.is_empty());
 }
 
 pub(super) async fn rewinding_parts_with_later_children_and_keeps_compensations(t: Subject) {

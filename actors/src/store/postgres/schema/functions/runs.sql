@@ -52,6 +52,7 @@ BEGIN
     DELETE FROM meshwork.mail WHERE ctid = ANY (ARRAY(
         SELECT m.ctid FROM meshwork.mail m WHERE m.job = it.flow AND m.is_read ORDER BY m.seq DESC OFFSET {UNREAD_SIGNALS_MAX}
     ));
+    UPDATE meshwork.mail m SET payload = NULL WHERE m.job = it.flow AND m.is_read AND m.payload IS NOT NULL;
     PERFORM meshwork.reschedule(it.flow, 0);
     PERFORM meshwork.nudge(ARRAY[it.flow], meshwork.steady_ms(meshwork.unix_ms()));
 END $$;
@@ -75,18 +76,29 @@ BEGIN
     END IF;
 END $$;
 
--- Deletes steps of a locked flow. The signals that they have received then name no step, so no rewind restores them.
-CREATE OR REPLACE FUNCTION meshwork.forget_steps(flow uuid, names text[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Returns the payload of the signal that a wait with this result has received, if any.
+CREATE OR REPLACE FUNCTION meshwork.received_payload(result text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN starts_with(result, '{"source":"signal ')
+        THEN left(substr(result, strpos(result, '"values":[') + length('"values":[')), -length(']}')) END
+$$;
+
+-- Deletes steps of a locked flow. Their signals get their payloads back, and count as received by the step `heir`.
+CREATE OR REPLACE FUNCTION meshwork.forget_steps(flow uuid, names text[], heir text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+    heir_seq bigint := (SELECT w.seq FROM meshwork.steps w WHERE w.job = flow AND w.name = heir);
     of_name text;
+    payloads jsonb;
 BEGIN
     FOREACH of_name IN ARRAY names LOOP
         -- A source has signals without a reader only if its oldest is one.
         PERFORM meshwork.note_readers(flow) FROM meshwork.steps w WHERE w.job = flow AND w.name = of_name AND (
             SELECT m.is_read AND m.read_by IS NULL FROM meshwork.mail m WHERE m.job = flow AND m.source = split_part(w.result, '"', 4) ORDER BY m.seq LIMIT 1
         );
-        DELETE FROM meshwork.steps w WHERE w.job = flow AND w.name = of_name;
     END LOOP;
+    WITH gone AS (DELETE FROM meshwork.steps w WHERE w.job = flow AND w.name = ANY (names) AND w.name <> heir RETURNING w.seq, w.result)
+    SELECT jsonb_object_agg(g.seq, meshwork.received_payload(g.result)) INTO payloads FROM gone g;
+    UPDATE meshwork.mail m SET read_by = heir_seq, payload = coalesce(m.payload, payloads ->> m.read_by::text)
+    WHERE m.job = flow AND payloads ? m.read_by::text;
 END $$;
 
 -- Returns the sources of the children of a step and all later ones.
@@ -129,11 +141,8 @@ DECLARE
 BEGIN
     PERFORM meshwork.note_readers(flow);
     WITH gone AS (DELETE FROM meshwork.steps w WHERE w.job = flow AND w.seq >= first_seq RETURNING w.seq, w.result),
-    received AS MATERIALIZED (
-        SELECT jsonb_object_agg(g.seq, left(substr(g.result, strpos(g.result, '"values":[') + length('"values":[')), -length(']}'))) AS payloads
-        FROM gone g WHERE starts_with(g.result, '{"source":"signal ')
-    )
-    UPDATE meshwork.mail m SET is_read = false, read_by = NULL, payload = (SELECT payloads FROM received) ->> m.read_by::text
+    received AS MATERIALIZED (SELECT jsonb_object_agg(g.seq, meshwork.received_payload(g.result)) AS payloads FROM gone g)
+    UPDATE meshwork.mail m SET is_read = false, read_by = NULL, payload = coalesce(m.payload, (SELECT payloads FROM received) ->> m.read_by::text)
     WHERE m.job = flow AND (SELECT payloads FROM received) ? m.read_by::text;
     UPDATE meshwork.steps w SET is_quiet = NULL WHERE w.job = flow AND w.is_quiet;
 

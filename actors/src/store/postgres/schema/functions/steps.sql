@@ -102,9 +102,6 @@ BEGIN
         INSERT INTO meshwork.holds VALUES (it.job, flow.tenant, flow.held_key) ON CONFLICT DO NOTHING;
     END IF;
     IF known.seq IS NULL THEN
-        IF it.forgets IS NOT NULL THEN
-            PERFORM meshwork.forget_steps(it.job, it.forgets);
-        END IF;
         IF it.tie IS NOT NULL THEN
             tied := meshwork.tie_jobs(me, it, flow.undoes);
             saved := tied.saved;
@@ -118,4 +115,7 @@ BEGIN
     saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN coalesce(saved, '"stored"')
         WHEN known.result IS NOT NULL THEN json_build_object('answered', known.result)
         ELSE meshwork.poll_wait(me.unix_ms, it.job, it.token, it.name, it.awaits, it.sleep_ms, it.room, known, flow.attempts) END;
+    IF known.seq IS NULL AND it.forgets IS NOT NULL THEN
+        PERFORM meshwork.forget_steps(it.job, it.forgets, it.name);
+    END IF;
 END $$;
