@@ -1,10 +1,14 @@
 //! Operators' actions on flows, and the arguments of children.
 
-use meshwork::prelude::*;
-use meshwork::{SendSignal, Signal};
-use serde::{Deserialize, Serialize};
+use std::sync::{Arc, OnceLock};
 
-use crate::waits::{HOUR, Log, Paid, note, result, start};
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{JobId, JobState, SendSignal, Signal};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::waits::{Flow, HOUR, Log, Paid, node, note, result, start};
 
 fn log(cx: &JobContext) -> Data<Log> {
     cx.data().unwrap()
@@ -42,5 +46,74 @@ async fn a_rewind_restores_a_signal_that_only_the_code_could_not_decode() {
         test.drain().await;
         test.advance(HOUR);
         assert_eq!(result(&test, &ticket).await, "Some(Paid(5)) None", "{is_retried} {from}");
+    }
+}
+
+/// Holds a job in its last step.
+#[derive(Default)]
+struct LastStep {
+    job: OnceLock<JobId>,
+    has_begun: Notify,
+    may_end: Notify,
+}
+
+/// Starts a descendant for each `>` in its plan. The last one books.
+async fn family(cx: JobContext) -> Result<String, JobError> {
+    let plan = cx.metadata("plan").unwrap().to_owned();
+    if let Some((own, rest)) = plan.split_once('>') {
+        if own == "pay" {
+            cx.compensate("refund", note("refund")).await?;
+        }
+        cx.start_child("child", Enqueue::new(&Flow).metadata("plan", rest)).await?;
+        if own != "leave" {
+            cx.sleep("rest", HOUR).await?;
+        }
+        return Ok(String::new());
+    }
+    let last: Data<Arc<LastStep>> = cx.data().unwrap();
+    let book = async {
+        last.job.set(cx.id()).unwrap();
+        last.has_begun.notify_one();
+        last.may_end.notified().await;
+        Ok(String::new())
+    };
+    if plan == "book" {
+        cx.step_with_undo("book", book, |_| note("unbook")).await
+    } else {
+        cx.step("look", book).await
+    }
+}
+
+#[actix::test]
+async fn a_descendant_in_its_last_step_is_compensated_with_its_ancestor() {
+    for (plan, action, undone) in [
+        ("pay>book", "cancel", "unbook refund"),
+        ("pay>book", "delete", "unbook refund"),
+        ("wait>book", "cancel", "unbook"),
+        ("wait>leave>book", "cancel", "unbook"),
+        ("pay>look", "cancel", "refund"),
+        ("pay>book", "cancel the child", ""),
+        ("book", "cancel", ""),
+    ] {
+        let (log, last) = (Log::default(), Arc::new(LastStep::default()));
+        let test = TestMesh::start(node("a", &log, family).data(last.clone())).await.unwrap();
+        let mesh = test.mesh();
+        let root = mesh.enqueue(Enqueue::new(&Flow).metadata("plan", plan)).await.unwrap().id();
+        let operator = async {
+            last.has_begun.notified().await;
+            let child = *last.job.get().unwrap();
+            let changed = match action {
+                "cancel" => mesh.cancel_all(vec![root]).await,
+                "delete" => mesh.delete_jobs(vec![root]).await,
+                _ => mesh.cancel_all(vec![child]).await,
+            };
+            assert_eq!(changed.unwrap().len(), 1);
+            last.may_end.notify_one();
+            child
+        };
+        let (_, child) = tokio::join!(test.drain(), operator);
+        assert_eq!(log.take().join(" "), undone, "{plan}, {action}");
+        let state = mesh.lookup(vec![child]).await.unwrap()[0].state;
+        assert_eq!(state == JobState::Cancelled, undone.contains("unbook"), "{plan}, {action}");
     }
 }

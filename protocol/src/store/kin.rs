@@ -22,6 +22,10 @@ pub struct Kin {
     pub parent: Option<JobId>,
     /// Whether the job is an attached child of that parent.
     pub is_attached: bool,
+    /// Whether the job has been cancelled, and has not succeeded all the same.
+    pub is_cancelled: bool,
+    /// Whether the job is running, although an ancestor is being compensated.
+    pub is_undone: bool,
     /// The tenant and the serial key of the job, until it has finished.
     pub key: Option<(String, String)>,
     /// The serial keys of its registered compensations, oldest first.

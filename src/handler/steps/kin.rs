@@ -6,8 +6,10 @@ use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::kin::{Kin, ReadKin, blocked_key};
 use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
+use meshwork_protocol::store::runs::ReadFlow;
 
 use super::running::Running;
+use super::state::flow;
 use super::store::{StepStore, ask};
 use crate::handler::{JobContext, JobError};
 
@@ -47,8 +49,34 @@ pub(super) async fn check_compensation(
     }))
 }
 
-/// Fails an attached child whose result JSON changes. Any other job succeeds all the same.
+/// Returns `true` if the job has compensations, and was cancelled together with an ancestor.
+async fn must_be_undone(cx: &JobContext) -> StoreResult<bool> {
+    let store = cx.0.extensions.get::<StepStore>();
+    let Some(StepStore::Node(store)) = store.as_deref() else { return Ok(false) };
+    let mut kin = read(cx, cx.id()).await?;
+    // This mark outlasts a deleted ancestor.
+    let mut is_abandoned = kin.is_undone;
+    for _ in 0..CHECKED_ANCESTORS_MAX {
+        let Some(parent) = kin.parent.filter(|_| kin.is_attached && !is_abandoned) else { break };
+        kin = read(cx, parent).await?;
+        is_abandoned = kin.is_cancelled;
+    }
+    Ok(is_abandoned && ask(&store.flow, ReadFlow { job: cx.id() }).await?.has_compensations)
+}
+
+/// Replaces the success of an attached child that has to be compensated with its ancestor, or whose
+/// result JSON changes. Any other job succeeds all the same.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
+    let is_cancelled = cx.0.steps.get().is_some_and(|it| {
+        matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
+    });
+    if is_cancelled
+        && matches!(end, AttemptEnd::Succeeded(_))
+        && Box::pin(must_be_undone(cx)).await == Ok(true)
+    {
+        flow(cx).verdict = Some(AttemptEnd::Cancelled);
+        return AttemptEnd::Cancelled;
+    }
     let (AttemptEnd::Succeeded(_), Some(problem)) = (&end, cx.0.steps.lossy_result.get()) else {
         return end;
     };

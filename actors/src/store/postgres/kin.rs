@@ -14,7 +14,8 @@ const KIN: &str = "
             SELECT m.payload::jsonb ->> 'serial_key' FROM meshwork.mail m
             WHERE m.job = s.id AND m.source LIKE 'undo %' AND meshwork.is_pending(m) ORDER BY m.seq
         ), NULL),
-        EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id AND m.is_attached)
+        EXISTS (SELECT FROM meshwork.mail m WHERE m.child = s.id AND m.is_attached),
+        s.state = {CANCELLED} OR s.cancelled AND s.state IN ({CLAIMED}, {DEAD}), s.undone IS TRUE AND s.state = {CLAIMED}
     FROM meshwork.job_states s WHERE s.id = $1";
 
 impl Read for ReadKin {
@@ -27,6 +28,8 @@ impl Read for ReadKin {
         Ok(Kin {
             parent: row.try_get::<_, Option<_>>(0)?.map(job_id),
             is_attached: row.try_get(4)?,
+            is_cancelled: row.try_get(5)?,
+            is_undone: row.try_get(6)?,
             key: row.try_get::<_, Option<_>>(1)?.zip(row.try_get(2)?),
             undo_keys: row.try_get(3)?,
         })

@@ -2,6 +2,7 @@
 
 use super::letters::{Content, Letter};
 use super::{Apply, JobTable, Row};
+use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::kin::{Kin, ReadKin};
@@ -156,6 +157,9 @@ impl Apply<ReadKin> for JobTable {
         Ok(Kin {
             parent: self.entry_of(row).map(|(parent, ..)| self.rows[&parent].spec.id),
             is_attached: self.entry_of(row).is_some_and(|(.., it)| it.attached().is_some()),
+            is_cancelled: row.state == JobState::Cancelled
+                || (row.is_cancelled && matches!(row.state, JobState::Running | JobState::Dead)),
+            is_undone: row.is_undone && row.state == JobState::Running,
             key: key.map(|(tenant, key)| (tenant.to_string(), key.to_string())),
             undo_keys: undo_keys.map(Into::into).collect(),
         })
