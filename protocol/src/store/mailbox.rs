@@ -261,7 +261,7 @@ pub fn read_outcome(json: &str) -> serde_json::Result<Recorded> {
 pub enum Receiver {
     /// The job with this id.
     Job { job: JobId },
-    /// The unfinished job that holds this unique key.
+    /// The unfinished job that holds this unique key. A job that is past its expiry holds none.
     Holder { handler: HandlerName, tenant: Tenant, unique: Arc<str> },
 }
 

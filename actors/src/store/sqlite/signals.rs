@@ -3,7 +3,7 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
-use meshwork_protocol::store::mailbox::{PostSignal, Posted, Source};
+use meshwork_protocol::store::mailbox::{PostSignal, Posted, Receiver, Source};
 use meshwork_protocol::store::rules::insert_units;
 use rusqlite::OptionalExtension;
 
@@ -13,10 +13,12 @@ use super::family::insert;
 use super::mailbox::{arrived, find, remove_entry};
 use super::operation::{Operation, Precedence, Reply};
 
-/// The entry and receiver of a signal to a unique key, and whether it is undelivered.
+/// The entry and receiver of a signal to a unique key, and whether it has been received.
 pub(super) const SENT: &str = "
-    SELECT m.seq, j.id, NOT m.is_read AND s.finished_ms IS NOT NULL
-    FROM meshwork_mail m CROSS JOIN jobs j ON j.seq = m.job CROSS JOIN job_states s ON s.seq = m.job WHERE m.address = ?1";
+    SELECT m.seq, j.id, m.is_read FROM meshwork_mail m CROSS JOIN jobs j ON j.seq = m.job WHERE m.address = ?1";
+const IS_EXPIRED: &str = sql!("
+    SELECT 1 FROM job_states
+    WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_ms <= iif(expires_by = 0, ?2, ?3)");
 pub(super) const IS_READ: &str = "
     SELECT is_read FROM meshwork_mail INDEXED BY meshwork_signal_ids
     WHERE job = ?1 AND id = ?3 AND +source = ?2 AND source GLOB 'signal *'";
@@ -51,18 +53,24 @@ pub(super) fn post_signal(
     unread_max: usize,
 ) -> rusqlite::Result<Posted> {
     let mut sent = tx.connection.prepare_cached(SENT)?;
-    let undelivered = match sent.query_row([signal.address()], |row| row.try_into()).optional()? {
-        Some((_, job, false)) => return Ok(Posted::Stored(JobId::from_bytes(job))),
-        Some((entry, _, true)) => Some(entry),
-        None => None,
-    };
-    if let Some(job) = &signal.start
-        && find(tx, &signal.to)?.is_none()
+    let earlier: Option<(i64, JobId, bool)> = sent
+        .query_row([signal.address()], |row| {
+            Ok((row.get(0)?, JobId::from_bytes(row.get(1)?), row.get(2)?))
+        })
+        .optional()?;
+    let mut receiver = live_receiver(tx, &signal.to)?;
+    if let Some((_, job, is_read)) = earlier
+        && (is_read || receiver.is_some_and(|it| it.1 == job))
     {
-        insert(tx, vec![NewJob { claim: false, ..job.clone() }])?;
+        return Ok(Posted::Stored(job));
     }
-    let posted = post(tx, signal, unread_max)?;
-    if let (Posted::Stored(_), Some(entry)) = (posted, undelivered) {
+    if let (Some(job), None) = (&signal.start, receiver) {
+        insert(tx, vec![NewJob { claim: false, ..job.clone() }])?;
+        receiver = live_receiver(tx, &signal.to)?;
+    }
+    let Some(receiver) = receiver else { return Ok(signal.without_receiver()) };
+    let posted = post(tx, signal, receiver, unread_max)?;
+    if let (Posted::Stored(_), Some((entry, ..))) = (posted, earlier) {
         remove_entry(tx, entry)?;
     }
     Ok(posted)
@@ -73,10 +81,21 @@ pub(super) fn count_unread(tx: &Tx<'_>, job: i64) -> rusqlite::Result<usize> {
     count.query_row([job], |row| row.get(0)).map(|unread: u32| unread as usize)
 }
 
-fn post(tx: &Tx<'_>, signal: &PostSignal, unread_max: usize) -> rusqlite::Result<Posted> {
-    let Some((seq, job, has_finished)) = find(tx, &signal.to)? else {
-        return Ok(signal.without_receiver());
-    };
+/// Like [`find`], but a job that is past its expiry holds no key.
+fn live_receiver(tx: &Tx<'_>, to: &Receiver) -> rusqlite::Result<Option<(i64, JobId, bool)>> {
+    let found = find(tx, to)?;
+    let (Some((seq, ..)), Receiver::Holder { .. }) = (found, to) else { return Ok(found) };
+    let holder = (seq, number(tx.present.unix_ms), number(tx.present.steady_ms));
+    let is_expired = tx.connection.prepare_cached(IS_EXPIRED)?.exists(holder)?;
+    Ok(found.filter(|_| !is_expired))
+}
+
+fn post(
+    tx: &Tx<'_>,
+    signal: &PostSignal,
+    (seq, job, has_finished): (i64, JobId, bool),
+    unread_max: usize,
+) -> rusqlite::Result<Posted> {
     let source = Source::signal(&signal.signal);
     let mut read = tx.connection.prepare_cached(IS_READ)?;
     let is_read = read.query_row((seq, &source.0, &signal.id), |row| row.get(0)).optional()?;

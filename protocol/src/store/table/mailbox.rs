@@ -78,6 +78,13 @@ impl JobTable {
         }
     }
 
+    /// Like [`receiver`](Self::receiver), but a job that is past its expiry holds no key.
+    fn live_receiver(&self, now: StoreTime, to: &Receiver) -> Option<u64> {
+        let is_by_id = matches!(to, Receiver::Job { .. });
+        self.receiver(to)
+            .filter(|seq| is_by_id || self.rows[seq].expires().is_none_or(|it| now.until(it) > 0))
+    }
+
     fn post(&mut self, now: StoreTime, seq: u64, m: &PostSignal, unread_max: usize) -> Posted {
         let (row, source) = (&self.rows[&seq], Source::signal(&m.signal));
         let job = row.spec.id;
@@ -116,17 +123,18 @@ impl JobTable {
         unread_max: usize,
     ) -> StoreResult<Posted> {
         let earlier = m.address().and_then(|it| self.keyed_signals.get(&it).copied());
+        let receiver = self.live_receiver(now, &m.to);
         if let Some((seq, nth)) = earlier
             && let Some(row) = self.rows.get(&seq)
-            && row.mail.get(nth).is_some_and(|it| !row.is_undelivered(it))
+            && row.mail.get(nth).is_some_and(|it| it.is_read() || receiver == Some(seq))
         {
             return Ok(Posted::Stored(row.spec.id));
         }
-        if let Some(job) = m.start.as_ref().filter(|_| self.receiver(&m.to).is_none()) {
+        if let Some(job) = m.start.as_ref().filter(|_| receiver.is_none()) {
             self.apply(now, &Insert::by_store(vec![NewJob { claim: false, ..job.clone() }]))?;
             self.nudge_for(self.receiver(&m.to));
         }
-        let Some(seq) = self.receiver(&m.to) else { return Ok(m.without_receiver()) };
+        let Some(seq) = self.live_receiver(now, &m.to) else { return Ok(m.without_receiver()) };
         let posted = self.post(now, seq, m, unread_max);
         if let (Posted::Stored(_), Some((seq, nth))) = (posted, earlier)
             && let Some(row) = self.rows.get_mut(&seq)

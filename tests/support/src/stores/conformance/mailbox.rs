@@ -1,7 +1,7 @@
 //! Signals, waits, children and compensations.
 
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::{Disposition, JobSpec, JobState, Terms};
+use meshwork_protocol::job::{Disposition, Due, JobSpec, JobState, Terms};
 use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::mailbox::{PostSignal, Posted, ReadMailbox, Receiver, Tie};
 use meshwork_protocol::store::replay::Refusal;
@@ -326,4 +326,20 @@ pub(super) async fn the_errors_of_children_are_shortened_and_take_no_room(t: Sub
         let values = value.clone() + &error.repeat(count as usize - 1);
         assert_eq!(poll(value.len()).await, Ok(answered(&source, &values)));
     }
+}
+
+pub(super) async fn a_job_past_its_expiry_gets_no_signal_by_its_key(t: Subject) {
+    register(&t.store, ["a"]).await;
+    // The last signal repeats the one that has expired with the job 2.
+    for (n, number) in [(1, 1), (2, 2), (3, 2)] {
+        let mut job = unique(n, "k");
+        job.terms.expires = Some(Due::After { ms: 5 });
+        let post = PostSignal { start: Some(unclaimed(job, "a")), ..keyed(number) };
+        assert_eq!(ask(&t.store, post).await, Ok(Posted::Stored(id(n))));
+        t.clock.advance(4 * MS);
+        assert_eq!(ask(&t.store, keyed(number)).await, Ok(Posted::Stored(id(n))));
+        t.clock.advance(MS);
+        assert_eq!(ask(&t.store, keyed(number)).await, Ok(Posted::Unknown));
+    }
+    assert_eq!(state(&t.store, 2).await, JobState::Cancelled);
 }

@@ -254,6 +254,7 @@ cases! {
         a_repeated_signal_does_not_reach_the_next_holder_of_a_unique_key,
         an_undelivered_signal_does_not_swallow_its_repeat,
         signals_start_one_job_if_their_key_has_no_holder,
+        a_job_past_its_expiry_gets_no_signal_by_its_key,
         the_next_outcome_of_a_retried_child_replaces_the_earlier_one,
         the_errors_of_children_are_shortened_and_take_no_room,
     }

@@ -23,12 +23,17 @@ DECLARE
     sent_to text;
     earlier uuid;
     is_repeat boolean;
+    wall_ms bigint;
+    now_ms bigint;
 BEGIN
     IF job IS NULL THEN
+        wall_ms := meshwork.unix_ms();
+        now_ms := meshwork.steady_ms(wall_ms);
         sent_to := handler || ' ' || tenant || ' ' || name || ' ' || id || chr(10) || unique_key;
         SELECT h.id, m.job, m.is_read OR m.job = h.id INTO job, earlier, is_repeat FROM (SELECT (
             SELECT s.id FROM meshwork.job_states s
             WHERE s.unique_of = handler AND s.tenant = tenant AND s.unique_key = unique_key AND s.state IN ({UNFINISHED})
+                AND meshwork.is_expired(s, wall_ms, now_ms) IS NOT TRUE
         ) OFFSET 0) h LEFT JOIN (SELECT m.job, m.is_read FROM meshwork.mail m WHERE m.address = sent_to ORDER BY m.is_read DESC LIMIT 1) m ON true;
         IF is_repeat THEN
             job := earlier;
