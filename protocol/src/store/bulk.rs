@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::{BULK_PAUSE_MIN, BULK_STEP_MAX};
+use super::limits::{BULK_PAUSE_MIN, BULK_STEP_MAX, SUSPENSION_LAG_MAX_MS};
 use super::requests::Request;
 use super::status::JobStatus;
 use crate::id::JobId;
@@ -69,11 +69,22 @@ pub fn pause_after(step: Duration) -> Duration {
     step.max(BULK_PAUSE_MIN)
 }
 
+/// Returns the remaining time up to which [`RunNow`] ends sleeps, given the remaining times of
+/// a job's unfinished sleeps and of its snooze.
+///
+/// A flow is due when its next sleep ends. It has abandoned the sleeps that end earlier, for example in
+/// a race, so those do not count as the next one unless there is no other.
+pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
+    let earliest_ms = snooze_ms.saturating_sub(SUSPENSION_LAG_MAX_MS);
+    let next = sleeps_ms.iter().copied().filter(|ms| *ms >= earliest_ms).min();
+    next.map(|ms| ms.max(snooze_ms)).or_else(|| sleeps_ms.iter().copied().min())
+}
+
 /// Ends the delay, snooze, backoff or quiet period of jobs. Their attempts, expiry and dependants
 /// stay as they are, and limits and paused queues still apply.
 ///
 /// A job that sleeps in a step also gets that sleep ended, because it would otherwise go back to
-/// sleep. Of several sleeps, only those with the earliest future deadline end. A job that waits for other
+/// sleep. Of several sleeps, only [the next ones](skipped_ms) end. A job that waits for other
 /// jobs is left alone, and so is one that is due already.
 #[derive(Clone, Debug)]
 pub struct RunNow {

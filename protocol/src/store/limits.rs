@@ -191,6 +191,9 @@ pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 /// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
 pub const MAIL_NOTICES_MAX: usize = 256;
 
+/// A suspended flow is due at most this long after its next sleep ends. The time covers slow commits.
+pub const SUSPENSION_LAG_MAX_MS: u64 = 30_000;
+
 /// A failed job is halted if it is due in more than this time.
 pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 

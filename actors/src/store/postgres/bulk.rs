@@ -8,14 +8,14 @@ use std::collections::HashSet;
 use actix_rt::time::Instant;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::limits::HALT_HORIZON;
+use meshwork_protocol::store::limits::{HALT_HORIZON, SUSPENSION_LAG_MAX_MS};
 use meshwork_protocol::store::{CancelUnstarted, Delete, RunNow, StoreResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::admin::{DELETE, NUDGE, change};
 use super::link::{Link, Trouble};
-use super::rows::{millis, uuid};
+use super::rows::{millis, number, uuid};
 use super::session::{Access, Session};
 use super::step::step;
 use super::task::Task;
@@ -28,20 +28,25 @@ const AWAIT_SINGLE: &str = "
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT 1 FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
-/// Unless `$2` is zero, it changes only the failed jobs that are due in more than that time.
+/// Unless `$2` is zero, it changes only the failed jobs that are due in more than that time. Sleeps end by the
+/// rule of `skipped_ms`.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (
-        SELECT s.id, s.state = {SCHEDULED} AND s.has_steps AS may_sleep FROM meshwork.job_states s
+        SELECT s.id, s.state = {SCHEDULED} AND s.has_steps AS may_sleep,
+            s.due_ms - (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c) AS snooze_ms
+        FROM meshwork.job_states s
         WHERE s.id = ANY ($1) AND s.state + 0 IN ({SCHEDULED}, {FAILED}) AND s.due_by < {BEHIND}
             AND ($2 = 0 OR s.state + 0 = {FAILED}) AND s.due_ms > $2 + (SELECT CASE s.due_by WHEN {WALL_CLOCK} THEN c.unix_ms ELSE c.steady_ms END FROM c)
         FOR NO KEY UPDATE OF s SKIP LOCKED
     ),
     woken AS (
         UPDATE meshwork.steps w SET wake_ms = (SELECT steady_ms FROM c) FROM early e CROSS JOIN LATERAL (
-            SELECT min(n.wake_ms) AS ms FROM meshwork.steps n WHERE n.job = e.id AND n.awaits IS NULL AND n.wake_ms > (SELECT steady_ms FROM c)
-        ) next
-        WHERE e.may_sleep AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms = next.ms
+            SELECT coalesce(min(greatest(n.ms, e.snooze_ms)) FILTER (WHERE n.ms >= e.snooze_ms - $3), min(n.ms)) AS ms FROM (
+                SELECT n.wake_ms - (SELECT steady_ms FROM c) AS ms FROM meshwork.steps n WHERE n.job = e.id AND n.awaits IS NULL
+            ) n WHERE n.ms > 0
+        ) skipped
+        WHERE e.may_sleep AND w.job = ANY (ARRAY[e.id]) AND w.awaits IS NULL AND w.wake_ms - (SELECT steady_ms FROM c) BETWEEN 1 AND skipped.ms
     )
     UPDATE meshwork.job_states SET due_by = {STEADY_CLOCK}, due_ms = (SELECT steady_ms FROM c)
     WHERE id = ANY (ARRAY(SELECT id FROM early)) RETURNING id";
@@ -71,8 +76,11 @@ impl Task for RunNow {
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let horizon_ms = if self.only_halted { millis(HALT_HORIZON) } else { 0 };
         let run_now = async |link: &Link| {
-            let steps =
-                [step!(AWAIT_SINGLE, &*ids), step!(NUDGE), step!(RUN_NOW, &*ids, horizon_ms)];
+            let steps = [
+                step!(AWAIT_SINGLE, &*ids),
+                step!(NUDGE),
+                step!(RUN_NOW, &*ids, horizon_ms, number(SUSPENSION_LAG_MAX_MS)),
+            ];
             let rows = link.commit(&steps).await?;
             changed(&self.jobs, &rows[2..])
         };

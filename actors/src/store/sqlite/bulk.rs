@@ -4,30 +4,30 @@ use std::collections::HashSet;
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::bulk::skipped_ms;
 use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::{Cancel, CancelUnstarted, Delete, RunNow};
 use rusqlite::OptionalExtension;
 
-use super::columns::number;
+use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::duplicates::{holder_of, or_holder};
 use super::operation::{Operation, Precedence, Reply};
 use super::operator::remove;
 use super::reads::state;
 
-/// If `?4` is not null, only jobs that are halted beyond that horizon are changed.
-const RUN_NOW: &str = sql!("
-    UPDATE job_states SET due_by = 1, due_ms = ?3
+/// If `?4` is not null, only jobs that are halted beyond that horizon are found.
+const EARLY: &str = sql!("
+    SELECT seq, priority, state = 0 AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (0, 5)
         AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
-        AND (?4 IS NULL OR state = " FAILED " AND due_ms > ?3 + ?4)
-    RETURNING seq, priority, state = 0 AND has_steps");
-/// Ends the sleeps that have the earliest future deadline.
+        AND (?4 IS NULL OR state = " FAILED " AND due_ms > ?3 + ?4)");
+const RUN_NOW: &str = "UPDATE job_states SET due_by = 1, due_ms = ?2 WHERE seq = ?1";
+const SLEEPS: &str =
+    "SELECT wake_ms - ?2 FROM meshwork_steps WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2";
 const WAKE: &str = "
     UPDATE meshwork_steps SET wake_ms = ?2, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
-    WHERE job = ?1 AND awaits IS NULL AND wake_ms = (
-        SELECT min(wake_ms) FROM meshwork_steps WHERE job = ?1 AND awaits IS NULL AND wake_ms > ?2
-    )";
+    WHERE job = ?1 AND awaits IS NULL AND wake_ms - ?2 BETWEEN 1 AND ?3";
 const UNSTARTED: &str = "
     SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (0, 1, 2, 5)";
 /// A job's seq and state, and whether an unfinished job waits or has waited for it.
@@ -51,18 +51,20 @@ impl Operation for RunNow {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let (unix_ms, steady_ms) = (number(tx.now.unix_ms), number(tx.now.steady_ms));
         let horizon_ms = self.only_halted.then_some(number(HALT_HORIZON.as_secs() * 1_000));
-        let mut run_now = tx.connection.prepare_cached(RUN_NOW)?;
-        let mut run_now = |job: &JobId| {
+        let mut early = tx.connection.prepare_cached(EARLY)?;
+        let mut early = |job: &JobId| {
             let of = (job.as_bytes(), unix_ms, steady_ms, horizon_ms);
-            run_now.query_row(of, |row| <(i64, i16, bool)>::try_from(row)).optional()
+            early.query_row(of, |row| <(i64, i16, bool, i64)>::try_from(row)).optional()
         };
         let (mut changed, mut highest) = (Vec::new(), None);
         for job in &self.jobs {
-            let Some((seq, priority, may_sleep)) = or_holder(tx, job, &mut run_now)? else {
+            let Some((seq, priority, may_sleep, snooze_ms)) = or_holder(tx, job, &mut early)?
+            else {
                 continue;
             };
+            tx.connection.prepare_cached(RUN_NOW)?.execute((seq, steady_ms))?;
             if may_sleep {
-                tx.connection.prepare_cached(WAKE)?.execute((seq, steady_ms))?;
+                end_next_sleeps(tx, seq, snooze_ms.unsigned_abs())?;
             }
             changed.push(*job);
             highest = highest.max(Some(priority));
@@ -70,6 +72,14 @@ impl Operation for RunNow {
         highest.map_or(Ok(()), |priority| tx.wake_nodes(priority))?;
         Ok(Ok(changed))
     }
+}
+
+fn end_next_sleeps(tx: &Tx<'_>, job: i64, snooze_ms: u64) -> rusqlite::Result<()> {
+    let (mut read, now_ms) = (tx.connection.prepare_cached(SLEEPS)?, number(tx.now.steady_ms));
+    let sleeps_ms: Vec<u64> =
+        read.query_map((job, now_ms), |row| unsigned(row, 0))?.collect::<Result<_, _>>()?;
+    let Some(skipped) = skipped_ms(&sleeps_ms, snooze_ms) else { return Ok(()) };
+    tx.connection.prepare_cached(WAKE)?.execute((job, now_ms, number(skipped))).map(drop)
 }
 
 impl Operation for CancelUnstarted {

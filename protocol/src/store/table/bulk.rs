@@ -19,9 +19,10 @@ impl JobTable {
                 && (!only_halted || is_halted(row.state, Duration::from_millis(now.until(row.due))))
         };
         let priority = self.change_if(job, is_early, |row| {
+            let snooze_ms = now.until(row.due);
             row.due = now.after(0);
             if row.state == JobState::Scheduled {
-                row.steps.end_next_sleeps(now, row.token);
+                row.steps.end_next_sleeps(now, snooze_ms, row.token);
             }
             row.spec.priority
         });

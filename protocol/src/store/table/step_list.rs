@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::FencingToken;
+use crate::store::bulk::skipped_ms;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::mailbox::{Arrival, Source};
 use crate::store::steps::StepRecord;
@@ -106,13 +107,15 @@ impl StepList {
         names.iter().filter_map(|name| self.remove(name)).collect()
     }
 
-    /// Ends the sleeps that have the earliest future deadline.
-    pub(super) fn end_next_sleeps(&mut self, now: StoreTime, token: FencingToken) {
-        let deadline = |step: &StoredStep| {
-            step.wakes.filter(|wakes| step.awaits.is_empty() && now.until(*wakes) > 0)
+    /// Ends the [next sleeps](skipped_ms) of a job that was due in `snooze_ms`.
+    pub(super) fn end_next_sleeps(&mut self, now: StoreTime, snooze_ms: u64, token: FencingToken) {
+        let left_ms = |step: &StoredStep| {
+            step.wakes.map(|wakes| now.until(wakes)).filter(|ms| step.awaits.is_empty() && *ms > 0)
         };
-        let Some(next) = self.iter().filter_map(deadline).min() else { return };
-        for step in self.steps.values_mut().filter(|step| deadline(step) == Some(next)) {
+        let sleeps_ms: Vec<u64> = self.iter().filter_map(left_ms).collect();
+        let Some(skipped) = skipped_ms(&sleeps_ms, snooze_ms) else { return };
+        for step in self.steps.values_mut().filter(|it| left_ms(it).is_some_and(|ms| ms <= skipped))
+        {
             (step.wakes, step.token) = (Some(now.after(0)), token);
         }
     }

@@ -275,6 +275,7 @@ cases! {
         rewinding_is_refused_until_a_discarded_child_is_compensated,
         a_refused_rewind_changes_nothing_and_an_accepted_one_voids_the_claim,
         run_now_ends_only_the_next_sleeps_and_resuming_ends_none,
+        run_now_looks_past_abandoned_sleeps,
     }
     unwinding {
         descendants_below_finished_deleted_and_pruned_children_are_undone,

@@ -273,3 +273,20 @@ pub(super) async fn rewinding_is_refused_until_a_discarded_child_is_compensated(
     run_in_order(&t, &a, &[12]).await;
     assert_eq!(rewind(&t, 1, 1, "c").await, Rewound::Done);
 }
+
+pub(super) async fn run_now_looks_past_abandoned_sleeps(t: Subject) {
+    begin(&t, (1..=4).map(spec)).await;
+    // Each job is due in 1,000 s. The last one is woken by something other than a sleep.
+    let sleeps = [(600, 1_000), (600, 999), (998, 999), (600, 2_000)];
+    for (n, (abandoned, current)) in (1..).zip(sleeps) {
+        for (name, seconds) in [("abandoned", abandoned), ("current", current), ("later", 3_000)] {
+            let sleep = SaveStep::new(claim(n, 1), name, StepValue::SleepMs(seconds * 1_000));
+            ask(&t.store, sleep).await.unwrap();
+        }
+        snooze(&t, claim(n, 1)).await;
+        ask(&t.store, RunNow { jobs: vec![id(n)], only_halted: false }).await.unwrap();
+        let steps = ask(&t.store, ReadSteps::all(id(n))).await.unwrap();
+        let left: Vec<_> = steps.iter().map(|step| step.wakes_in.unwrap().as_secs()).collect();
+        assert_eq!(left, [0, 0, 3_000], "job {n}");
+    }
+}
