@@ -117,3 +117,35 @@ async fn a_descendant_in_its_last_step_is_compensated_with_its_ancestor() {
         assert_eq!(state == JobState::Cancelled, undone.contains("unbook"), "{plan}, {action}");
     }
 }
+
+#[derive(Serialize, Deserialize)]
+struct Discount(Option<f64>);
+
+impl Job for Discount {
+    const NAME: &'static str = "discount";
+    type Output = ();
+}
+
+#[actix::test]
+async fn children_and_compensations_refuse_arguments_that_json_changes() {
+    async fn order(cx: JobContext) -> Result<String, JobError> {
+        for (rate, is_refused) in [(None, false), (Some(0.5), false), (Some(f64::NAN), true)] {
+            let job = || Enqueue::new(&Discount(rate)).run_after(HOUR);
+            let errors = [
+                cx.start_child(&format!("child {rate:?}"), job()).await.err(),
+                cx.start_detached(&format!("detached {rate:?}"), job()).await.err(),
+                cx.start_children(&format!("children {rate:?}"), [job()]).await.err(),
+                cx.compensate(&format!("undo {rate:?}"), job()).await.err(),
+            ];
+            let refusals = errors.map(|it| it.map(|it| it.message().contains("becomes `None`")));
+            assert_eq!(refusals, [is_refused.then_some(true); 4], "{rate:?}");
+            cx.enqueue(job()).await?;
+        }
+        Ok("checked".into())
+    }
+
+    let builder = node("a", &Log::default(), order).job(async |_: Discount| Ok(()));
+    let test = TestMesh::start(builder).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+    assert_eq!(result(&test, &ticket).await, "checked");
+}

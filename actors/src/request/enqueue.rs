@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use actix::prelude::*;
+use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::{self, Debounce, Due, Overrides, Prerequisite, RetryPolicy};
 use meshwork_protocol::limits::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
@@ -132,6 +133,7 @@ pub struct Enqueue<J: Job> {
     request: Result<UntypedEnqueue, EnqueueError>,
     names_id: bool,
     names_tenant: bool,
+    is_lossy: bool,
     job: PhantomData<fn() -> J>,
 }
 
@@ -185,12 +187,10 @@ impl<J: Job> Enqueue<J> {
     /// The job belongs to the default tenant, has priority 0, is due immediately, and uses its
     /// handler's retry options.
     pub fn new(job: &J) -> Self {
-        let new = Self {
-            request: UntypedEnqueue::new(J::NAME, job),
-            names_id: false,
-            names_tenant: false,
-            job: PhantomData,
-        };
+        let request = UntypedEnqueue::new(J::NAME, job);
+        let is_lossy = request.as_ref().is_ok_and(|it| check_options(job, &it.arguments).is_err());
+        let new =
+            Self { request, names_id: false, names_tenant: false, is_lossy, job: PhantomData };
         if J::QUEUE == QueueName::DEFAULT { new } else { new.queue(J::QUEUE) }
     }
 
@@ -542,6 +542,12 @@ impl<J: Job> Enqueue<J> {
     #[doc(hidden)]
     pub fn request(&self) -> Option<&UntypedEnqueue> {
         self.request.as_ref().ok()
+    }
+
+    /// Returns `true` if JSON turns a `Some` in the arguments into `None`.
+    #[doc(hidden)]
+    pub fn is_lossy(&self) -> bool {
+        self.is_lossy
     }
 
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {

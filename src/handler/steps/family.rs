@@ -298,6 +298,12 @@ impl JobContext {
             return Err(refuse("a newer job could replace this one; remove its debounce key"));
         }
         let place = |(nth, job): (usize, Enqueue<J>)| {
+            if job.is_lossy() {
+                return Err(refuse(
+                    "a `Some` whose content is written as null, such as `Some(None)`, becomes \
+                     `None`; pass arguments that JSON can represent",
+                ));
+            }
             let job = job.into_child(tied_id(self.as_parent(), &source, nth), &own.tenant);
             let job =
                 self.place(job.descend_from(&own.terms).into_untyped()).map_err(|e| refuse(&e))?;
