@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobId, JobState, SendSignal, Signal};
+use meshwork::{JobId, JobState, RewindError, SendSignal, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -148,4 +148,35 @@ async fn children_and_compensations_refuse_arguments_that_json_changes() {
     let test = TestMesh::start(builder).await.unwrap();
     let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
     assert_eq!(result(&test, &ticket).await, "checked");
+}
+
+#[actix::test]
+async fn a_paused_flow_can_be_rewound_past_a_child_with_compensations() {
+    async fn trip(cx: JobContext) -> Result<String, JobError> {
+        if cx.metadata("room").is_some() {
+            cx.compensate("unbook", note("unbook")).await?;
+            return cx.sleep("book", HOUR).await.map(|()| "booked".into());
+        }
+        cx.compensate("refund", note("refund")).await?;
+        let room = cx.start_child("room", Enqueue::new(&Flow).metadata("room", "1")).await?;
+        log(&cx).add(&room.ticket().id().to_string());
+        cx.outcome("booked", &room).await?.into_result().map_err(JobError::permanent)
+    }
+
+    let log = Log::default();
+    let test = TestMesh::start(node("a", &log, trip)).await.unwrap();
+    let mesh = test.mesh();
+    let ticket = mesh.enqueue(Enqueue::new(&Flow).queue("trips")).await.unwrap();
+    test.drain().await;
+    assert!(matches!(mesh.rewind(&ticket, "room").await, Err(RewindError::Refused { .. })));
+    let room: JobId = log.take()[0].parse().unwrap();
+    mesh.pause_queue("trips").await.unwrap();
+    mesh.cancel_all(vec![room]).await.unwrap();
+    test.drain().await;
+    assert_eq!(log.take(), ["unbook"]);
+    mesh.rewind(&ticket, "room").await.unwrap();
+    mesh.resume_queue("trips").await.unwrap();
+    test.drain().await;
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "booked");
 }

@@ -108,8 +108,9 @@ impl fmt::Display for Refusal {
             ),
             Self::DescendantBusy(job) => write!(
                 f,
-                "its descendant {job} is running or has compensations to finish; cancel that job, \
-                 and try again when it and its compensations have finished"
+                "its descendant {job} is running or has compensations to finish; try again when \
+                 it and they have finished, or rewind that job instead. Cancelling it can fail \
+                 a flow that waits for it; see \"Rewinding\" in docs/jobs/long-flows.md"
             ),
             Self::Settling => f.write_str(
                 "the jobs that depend on it are still being updated; try again while a node is \
