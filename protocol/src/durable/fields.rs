@@ -7,7 +7,7 @@
 //! be skipped when it is empty. Giving that one back would resurrect an old value. A field therefore counts
 //! as unknown only if the type also accepts nonsense in its place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{MapAccess, Visitor};
@@ -19,6 +19,9 @@ use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELF_BYTES_MAX};
 /// No typed field accepts this value, and an untyped one would write the mark back.
 const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;
 const MARK: &str = "meshwork probe";
+
+/// The names of the fields that identify an item of a list end in one of these words.
+const KEY_WORDS: [&str; 5] = ["id", "uuid", "key", "sku", "name"];
 
 /// The fields that the last writer of a state did not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -151,13 +154,23 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Returns `true` if both are objects with the same first field, which usually identifies them.
-    fn begins_like(&self, other: &Json<'_>) -> bool {
-        let (Self::Object(ours), Json::Object(theirs)) = (self, other) else { return false };
-        let first = ours.iter().min_by_key(|(_, (at, _))| *at);
-        first.is_some_and(|(name, (_, it))| {
-            theirs.get(name).is_some_and(|other| it.is_within(&other.1))
-        })
+    /// Returns what identifies an item of a list through a change: its `id`, or else its keys and texts.
+    fn identity(&self) -> Option<String> {
+        let Self::Object(fields) = self else { return None };
+        let (mut identity, mut has_key) = (String::new(), false);
+        for (name, (_, value)) in fields {
+            let Self::Leaf(value) = value else { continue };
+            let is_key = is_key(name) && value.get() != "null";
+            if is_key && name == "id" {
+                return Some(value.get().to_owned());
+            }
+            if is_key || value.get().starts_with('"') {
+                identity.extend([name.as_str(), ":", value.get(), ","]);
+            }
+            has_key |= is_key;
+        }
+        let compound = fields.get("id").filter(|id| !matches!(id.1, Self::Leaf(_)));
+        compound.map(|id| id.1.to_text().get().to_owned()).or(has_key.then_some(identity))
     }
 
     /// Returns `true` if both are objects, and their field `id` shows that they are different things.
@@ -207,24 +220,46 @@ impl<'a> Json<'a> {
     }
 }
 
-/// Returns the new index of each old item: that of an equal item, or else of one that it has changed into.
+/// Returns `true` if the last word of a field's name is one of [`KEY_WORDS`].
+fn is_key(name: &str) -> bool {
+    let snake = name.rsplit(['_', '-']).next().unwrap_or(name);
+    let camel = &name[name.rfind(char::is_uppercase).unwrap_or(0)..];
+    KEY_WORDS.iter().any(|it| it.eq_ignore_ascii_case(snake) || it.eq_ignore_ascii_case(camel))
+}
+
+/// Returns the index of the item with each identity, or `None` if several have it.
+fn identities(items: &[Json<'_>]) -> BTreeMap<String, Option<usize>> {
+    let mut found = BTreeMap::<String, Option<usize>>::new();
+    for (at, item) in items.iter().enumerate() {
+        if let Some(identity) = item.identity() {
+            found.entry(identity).and_modify(|it| *it = None).or_insert(Some(at));
+        }
+    }
+    found
+}
+
+/// Returns the new index of each old item: that of an equal item, or else of the only one with its identity.
 fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
-    let (mut places, mut is_taken) = (vec![None; old.len()], vec![false; new.len()]);
-    for is_exact in [true, false] {
-        let mut next = 0;
-        for (item, place) in old.iter().zip(&mut places).filter(|(_, place)| place.is_none()) {
-            let is_match = |other| {
-                if is_exact {
-                    item.is_within(other)
-                } else {
-                    item.begins_like(other) && !item.is_replaced_by(other)
-                }
-            };
-            *place =
-                (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && is_match(&new[*at]));
-            if let Some(at) = *place {
-                (is_taken[at], next) = (true, at + 1);
-            }
+    let (mut places, mut is_taken, mut next) = (Vec::new(), vec![false; new.len()], 0);
+    let mut gone = BTreeSet::<String>::new();
+    for item in old {
+        let place =
+            (next..new.len()).chain(0..next).find(|at| !is_taken[*at] && item.is_within(&new[*at]));
+        match place {
+            Some(at) => (is_taken[at], next) = (true, at + 1),
+            None => _ = gone.insert(item.to_text().get().to_owned()),
+        }
+        places.push(place);
+    }
+    if gone.is_empty() {
+        return places;
+    }
+    let (before, after) = (identities(old), identities(new));
+    for (item, place) in old.iter().zip(&mut places) {
+        // If one of several equal items is gone, nothing shows which are left.
+        if gone.contains(item.to_text().get()) {
+            let identity = item.identity().filter(|it| before[it].is_some());
+            *place = identity.and_then(|it| *after.get(&it)?).filter(|at| !is_taken[*at]);
         }
     }
     places

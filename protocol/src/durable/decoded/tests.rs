@@ -152,3 +152,34 @@ fn field_that_no_longer_decodes_costs_no_other_field() {
     let record = change(record, 0, |it: &mut Old| it.count = 1);
     assert_eq!(read::<Third>(&record), r#"{"email":"a@b","points":false}"#);
 }
+
+#[test]
+fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
+    // Each item has a quantity and a label. The field of the nth old item has the value n.
+    type Items<'a> = &'a [(u8, &'a str)];
+    let cases: [(&str, Items<'_>, Items<'_>, &[u64]); 9] = [
+        ("sku", &[(1, "pen")], &[(1, "laptop")], &[0]),
+        ("sku", &[(1, "pen"), (1, "ink")], &[(1, "laptop"), (3, "ink"), (2, "pen")], &[0, 2, 1]),
+        ("productId", &[(1, "pen")], &[(2, "pen")], &[1]),
+        ("product_id", &[(1, "pen")], &[(2, "pen")], &[1]),
+        ("paid", &[(1, "yes"), (2, "no")], &[(2, "no"), (3, "yes")], &[2, 0]),
+        ("sku", &[(1, "pen"), (1, "pen")], &[(1, "pen"), (1, "ink"), (1, "pen")], &[1, 0, 2]),
+        ("sku", &[(1, "pen"), (1, "pen")], &[(1, "pen")], &[0]),
+        ("sku", &[(1, "pen"), (2, "pen")], &[(3, "pen")], &[0]),
+        ("sku", &[(1, "pen")], &[(2, "pen"), (3, "pen")], &[0, 0]),
+    ];
+    for (label, old, new, expected) in cases {
+        let json = |items: Items<'_>| {
+            let items =
+                items.iter().map(|(qty, text)| format!(r#"{{"qty":{qty},"{label}":"{text}"}}"#));
+            RawValue::from_string(format!("[{}]", Vec::from_iter(items).join(","))).unwrap()
+        };
+        let field = |at: usize| format!(r#"{{"path":["{at}"],"name":"off","value":{}}}"#, at + 1);
+        let shelved: Vec<Field> =
+            (0..old.len()).map(|at| serde_json::from_str(&field(at)).unwrap()).collect();
+        let state = fields::restore(&json(new), &fields::carry(&json(old), &shelved, &json(new)));
+        let items: Vec<serde_json::Value> = serde_json::from_str(state.get()).unwrap();
+        let found: Vec<u64> = items.iter().map(|it| it["off"].as_u64().unwrap_or(0)).collect();
+        assert_eq!(found, expected, "{label}: {old:?} to {new:?}");
+    }
+}
