@@ -61,8 +61,8 @@ impl Decoded {
         if format > codec.format() {
             return Err(format!("its format {format} is newer than {}", codec.format()));
         }
-        let restored = shelf.as_ref().and_then(|it| restore(codec, format, &stored, &it.fields));
-        let (state, within) = match restored {
+        let restored = shelf.as_ref().map(|it| restore(codec, format, &stored, &it.fields));
+        let (state, within) = match restored.transpose()?.flatten() {
             Some(restored) => restored,
             None => (codec.decode(format, stored.get())?, stored),
         };
@@ -71,9 +71,20 @@ impl Decoded {
         if format == codec.format() {
             let recode = |json: &str| codec.encode(&*codec.decode(format, json).ok()?).ok();
             let fields = fields::unknown(&within, &decoded.json, &recode);
+            // The last writer did not know the shelved fields, and so has not renamed anything to them.
+            let shelved = shelf.as_ref().map(|it| names(&it.fields)).unwrap_or_default();
+            let written: Vec<_> = fields.iter().filter(|it| !shelved.contains(&*it.name)).collect();
+            if let Some((found, missing)) =
+                fields::renamed(&within, &decoded.json, &written, &recode)
+            {
+                return Err(format!(
+                    "it has the unknown field `{found}` and lacks `{missing}`; if they are one field, add a \
+                     serde alias, and otherwise declare `{found}` with #[serde(default, skip_serializing)]"
+                ));
+            }
             let has_shelf = shelf.is_some();
-            let shelf = shelf.filter(|shelf| names(&fields).is_subset(&names(&shelf.fields)));
-            let since_ms = shelf.map(|shelf| shelf.since_ms);
+            let since_ms =
+                shelf.as_ref().filter(|_| written.is_empty()).map(|shelf| shelf.since_ms);
             decoded.unknown =
                 (!fields.is_empty()).then_some(Unknown { fields, within, since_ms, has_shelf });
         }
@@ -153,25 +164,39 @@ impl Decoded {
     }
 }
 
-/// Returns the state with the shelved fields that the type accepts, and its text. A field may have come
-/// back with another type, or as the alias of one that is set.
+/// A state and its text.
+type Restored = (Box<dyn Any>, Box<RawValue>);
+
+/// Returns the state with the shelved fields that the type accepts. A field may have come back with another
+/// type. It fails if one is the alias of a field that is set, because either value may matter.
 fn restore(
     codec: &dyn Codec,
     format: u32,
     stored: &RawValue,
     shelved: &[Field],
-) -> Option<(Box<dyn Any>, Box<RawValue>)> {
-    let with = |state: &RawValue, fields: &[Field]| {
+) -> Result<Option<Restored>, String> {
+    let with = |state: &RawValue, fields: &[Field]| -> Result<Restored, String> {
         let json = fields::restore(state, fields);
-        Some((codec.decode(format, json.get()).ok()?, json))
+        Ok((codec.decode(format, json.get())?, json))
     };
-    let mut restored = with(stored, shelved);
+    let mut restored = with(stored, shelved).ok();
     let one_by_one = if restored.is_some() { 0 } else { PROBED_FIELDS_MAX };
     for name in names(shelved).into_iter().take(one_by_one) {
         let fields: Vec<_> = shelved.iter().filter(|it| it.name == name).cloned().collect();
-        restored = with(restored.as_ref().map_or(stored, |it| &*it.1), &fields).or(restored);
+        match with(restored.as_ref().map_or(stored, |it| &*it.1), &fields) {
+            Ok(more) => restored = Some(more),
+            Err(error)
+                if error.contains("duplicate field") && !fields.iter().all(Field::is_blank) =>
+            {
+                return Err(format!(
+                    "the shelved field `{name}` also has a newer value under another name; declare both \
+                     names as separate fields and merge them, or replace the state"
+                ));
+            }
+            Err(_) => {}
+        }
     }
-    restored
+    Ok(restored)
 }
 
 fn names(fields: &[Field]) -> BTreeSet<&str> {

@@ -39,6 +39,13 @@ pub(super) struct Field {
     value: Box<RawValue>,
 }
 
+impl Field {
+    /// Returns `true` if the value is zero, false, null or empty.
+    pub(super) fn is_blank(&self) -> bool {
+        ["0", "0.0", "false", "null", "\"\"", "[]", "{}"].contains(&self.value.get())
+    }
+}
+
 /// A JSON value that keeps the text of its numbers and the order of its keys, unlike `serde_json::Value`.
 #[derive(Clone)]
 enum Json<'a> {
@@ -319,6 +326,42 @@ pub(super) fn unknown(
         *verdicts.entry((field.path.len(), field.name.clone())).or_insert_with(probe)
     };
     missing.iter().filter(|field| is_ignored(field)).cloned().collect()
+}
+
+/// Returns the names of one of the `ignored` fields of `stored`, and of a missing field of the same object
+/// that can take its value. They may be one field, which the type would then reset to its default.
+pub(super) fn renamed(
+    stored: &RawValue,
+    recoded: &RawValue,
+    ignored: &[&Field],
+    recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
+) -> Option<(String, String)> {
+    if ignored.is_empty() {
+        return None;
+    }
+    let (mut defaults, mut probed) = (Vec::new(), BTreeSet::new());
+    let parsed = Json::parse(stored, FIELD_DEPTH_MAX);
+    Json::parse(recoded, FIELD_DEPTH_MAX).missing_in(&parsed, &mut Vec::new(), &mut defaults);
+    defaults.sort_by(|a, b| a.path.cmp(&b.path));
+    let nonsense: &RawValue = serde_json::from_str(NONSENSE).expect("it is JSON");
+    let with = |field: &Field, value: &RawValue| {
+        recode(restore(stored, &[Field { value: value.to_owned(), ..field.clone() }]).get())
+    };
+    for field in ignored {
+        let first = defaults.partition_point(|it| it.path < field.path);
+        for missing in defaults[first..].iter().take_while(|it| it.path == field.path) {
+            let is_harmless = field.is_blank() && field.value.get() == missing.value.get();
+            if !is_harmless
+                && probed.len() < PROBED_FIELDS_MAX
+                && probed.insert((field.path.len(), field.name.clone(), missing.name.clone()))
+                && with(missing, &field.value).is_some()
+                && with(missing, nonsense).is_none_or(|text| text.get().contains(MARK))
+            {
+                return Some((field.name.clone(), missing.name.clone()));
+            }
+        }
+    }
+    None
 }
 
 /// Returns the unknown `fields` of the state `old` as they belong into the state `new`.

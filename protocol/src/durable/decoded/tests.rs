@@ -183,3 +183,57 @@ fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
         assert_eq!(found, expected, "{label}: {old:?} to {new:?}");
     }
 }
+
+fn refusal<T: Type>(record: Stored) -> String {
+    Decoded::load(&Json::<T>(PhantomData), record).unwrap_err()
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Cents {
+    cents: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Balance {
+    #[serde(alias = "cents")]
+    balance: u32,
+}
+
+#[test]
+fn field_that_may_have_been_renamed_is_not_reset() {
+    let record = change(stored(r#"{"cents":99}"#), 0, |it: &mut Balance| it.balance += 1);
+    let nested = stored(r#"[{"balance":0},{"balance":100}]"#);
+    for error in [refusal::<Cents>(record), refusal::<Vec<Cents>>(nested)] {
+        assert!(error.contains("unknown field `balance` and lacks `cents`"), "{error}");
+    }
+    let record = change(stored(r#"{"balance":0}"#), 0, |it: &mut Cents| it.cents += 1);
+    assert_eq!(read::<Balance>(&record), r#"{"balance":1}"#);
+}
+
+#[test]
+fn one_field_can_be_removed_and_another_added() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Declared {
+        cents: u32,
+        #[serde(skip_serializing, rename = "points")]
+        _points: u32,
+    }
+    assert_eq!(read::<Declared>(&stored(r#"{"points":3}"#)), r#"{"cents":0}"#);
+    assert_eq!(read::<Cents>(&stored(r#"{"note":"another type"}"#)), r#"{"cents":0}"#);
+    let shelved = change(stored(r#"{"id":1,"count":0,"age":3}"#), 0, |it: &mut Old| it.count = 1);
+    assert_eq!(read::<New>(&shelved), r#"{"id":1,"count":1,"points":0}"#);
+}
+
+#[test]
+fn values_under_both_names_of_a_field_are_kept_and_reported() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sparse {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        cents: Option<u32>,
+    }
+    let record = change(stored(r#"{"balance":100}"#), 0, |it: &mut Sparse| it.cents = Some(1));
+    assert_eq!(read::<BTreeMap<String, u32>>(&record), r#"{"balance":100,"cents":1}"#);
+    assert!(refusal::<Balance>(record).contains("shelved field `balance`"));
+}
