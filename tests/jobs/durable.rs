@@ -184,6 +184,19 @@ async fn a_repeating_timer_survives_its_dead_messages_and_keeps_its_rhythm() {
 }
 
 #[actix::test]
+async fn the_message_of_a_fired_timer_does_not_recreate_a_deleted_actor() {
+    let test = TestMesh::start(node::<0>("a")).await.unwrap();
+    after(&test, &["a every"], Duration::ZERO).await;
+    let timer = test.assert_enqueued(&Edit("even".into())).await;
+    let tick = meshwork_protocol::durable::message_of_timer(timer.id);
+    test.advance(HOUR);
+    assert_eq!(test.drain().await.dead, ["odd"]);
+    after(&test, &["delete"], Duration::ZERO).await;
+    assert_eq!(test.mesh().retry_all(vec![tick]).await.unwrap(), [tick]);
+    assert_eq!(after(&test, &[], HOUR).await, None);
+}
+
+#[actix::test]
 async fn sent_jobs_keep_their_id_and_tenant() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["once once", "once"], HOUR).await, None, "sending changes no state");

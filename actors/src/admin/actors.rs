@@ -6,6 +6,7 @@ use meshwork_protocol::durable::roster::{
     checked_key, replacement,
 };
 use meshwork_protocol::id::{JobId, Tenant};
+use meshwork_protocol::job::fired_origin;
 use meshwork_protocol::store::roster::{ActorRow, ReadActors};
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn, State, StateKey};
 use meshwork_protocol::store::{BulkAction, Describe, FoundJob, StoreResult};
@@ -73,7 +74,8 @@ impl Admin<'_> {
     /// Deletes the state of an actor if it has the `expected` version, and then the jobs of its timers.
     ///
     /// A timer is void as soon as no record names it. So if the second step fails, the jobs send nothing,
-    /// and a node deletes them when they are due.
+    /// and a node deletes them when they are due. The message of a timer that has fired is the first of its
+    /// key, and is deleted too. If it has started, its turn finds no record and skips it.
     pub async fn delete_actor(
         self,
         tenant: &Tenant,
@@ -81,12 +83,17 @@ impl Admin<'_> {
         expected: ActorVersion,
     ) -> Result<(), ActorError> {
         let key = checked_key(tenant, address)?;
-        let ActorRow { state: old, timers, .. } = self.actor_row(key.clone()).await?;
+        let ActorRow { state: old, timers, first, .. } = self.actor_row(key.clone()).await?;
         check_version(&old, expected)?;
         let swapped = self.swap_state(key, &old, State::default()).await?;
         swapped.map_err(|found| ActorError::Conflict { expected, found })?;
-        if !timers.is_empty() {
-            let jobs = timers.iter().map(|timer| timer.job).collect();
+        let mut jobs: Vec<_> = timers.iter().map(|timer| timer.job).collect();
+        if let Some(first) = first
+            && self.record(first).await?.is_some_and(|it| it.spec.origin == fired_origin())
+        {
+            jobs.push(first);
+        }
+        if !jobs.is_empty() {
             self.apply(BulkAction::Delete, jobs).await?;
         }
         Ok(())

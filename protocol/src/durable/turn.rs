@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::decoded::{Codec, Decoded};
 use super::record::Timers;
 use crate::id::{JobId, Owner};
-use crate::job::{AttemptEnd, ClaimedJob, timer_origin};
+use crate::job::{AttemptEnd, ClaimedJob, fired_origin, timer_origin};
 use crate::store::NewJob;
 use crate::store::actors::Answer;
 use crate::store::limits::{BATCH_UNITS_MAX, TURN_TIME_MAX};
@@ -161,14 +161,14 @@ impl Turn {
     fn next(self: Box<Self>, now: Instant, mut desk: Desk) -> Action {
         let spec = &self.message().0.spec;
         // Version 0.1.2 fires a timer without looking at the record.
-        if spec.origin == timer_origin() {
-            if !desk.timers.has(spec.id) {
-                return self.handled(
-                    now,
-                    Ok(Answer { result: "null".into(), ran: Duration::ZERO }),
-                    desk,
-                );
-            }
+        let is_unchecked = spec.origin == timer_origin();
+        // Firing writes a record, so the actor has been deleted since.
+        let is_orphan = self.task.record.is_none() && spec.origin == fired_origin();
+        if is_orphan || (is_unchecked && !desk.timers.has(spec.id)) {
+            let answer = Answer { result: "null".into(), ran: Duration::ZERO };
+            return self.handled(now, Ok(answer), desk);
+        }
+        if is_unchecked {
             desk.jobs.extend(desk.timers.fire(spec, Duration::ZERO, &self.task.owner.node));
         }
         Action::Handle(self, desk)

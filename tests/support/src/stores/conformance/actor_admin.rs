@@ -284,3 +284,12 @@ pub(super) async fn a_halted_or_failing_singleton_needs_attention_until_it_is_re
         Ok(Holder { lease: Some(lease), token: 7, ..Holder::default() })
     );
 }
+
+pub(super) async fn deleting_an_actor_deletes_the_message_of_its_fired_timer(t: Subject) {
+    register(&t.store, ["a"]).await;
+    restrict(&t).await;
+    let version = write(&t, actor("a/k"), RECORD).await;
+    put(&t, [queued_in(fired(1, "a/k"), "paused"), message(2, "a/k"), fired(3, "a/l")]).await;
+    t.admin().delete_actor(&Tenant::default_tenant(), "a/k", version).await.unwrap();
+    assert_eq!(stored(&t).await, [2, 3]);
+}

@@ -84,6 +84,7 @@ cases! {
         reads_of_actors_keep_their_bounds,
         an_actor_shows_its_live_timers_first_message_and_shelved_names,
         a_state_is_replaced_or_deleted_only_at_its_version,
+        deleting_an_actor_deletes_the_message_of_its_fired_timer,
         a_replacement_needs_an_address_a_format_and_a_bounded_state,
         an_unreadable_state_needs_attention_wherever_its_message_is,
         a_halted_or_failing_singleton_needs_attention_until_it_is_resumed,
