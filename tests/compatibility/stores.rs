@@ -76,7 +76,7 @@ async fn actors_of_sqlite_8_keep_their_states_timers_and_message_ids() {
     let [a] = register(&store, ["a"]).await;
 
     let opened = open(&store, &a, reading("k")).await;
-    let Next::Timer { spec, late } = &opened.next else { panic!("{opened:?}") };
+    let Next::Timer { spec, late, .. } = &opened.next else { panic!("{opened:?}") };
     assert_eq!((spec.id, late.as_millis()), (id(4), 7));
     assert_eq!((opened.state, opened.timers), (version(7), [6, 4, 3].map(id).into()));
     ask(&store, Replay { jobs: vec![id(5)] }).await.unwrap();

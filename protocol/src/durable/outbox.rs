@@ -95,6 +95,11 @@ impl<T: Clone> Outbox<T> {
         *self = Self { in_flight: self.in_flight.as_ref().map(|_| Vec::new()), ..Self::default() };
     }
 
+    /// Returns when the last batch was sent.
+    pub(super) fn sent_at(&self) -> Instant {
+        self.sent_at
+    }
+
     pub(super) fn in_flight_since(&self) -> Option<Instant> {
         self.in_flight.as_ref().map(|_| self.sent_at)
     }

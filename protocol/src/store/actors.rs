@@ -112,6 +112,8 @@ pub enum Next {
         spec: Arc<JobSpec>,
         /// How long it has been due.
         late: Duration,
+        /// Whether the actor has no stored message, so that a call from before that time may go first.
+        is_alone: bool,
     },
     /// A message that the owner does not hold or does not accept, or a hold on the key.
     Blocked,
@@ -157,8 +159,10 @@ pub struct CloseTurn {
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
     pub calls: Vec<(Arc<JobSpec>, Answer)>,
     /// Set if no [`OpenTurn`] has preceded the calls. The actor must then have this number of timers,
-    /// none of them due, and no stored message or hold.
+    /// none of them due when the calls arrived, and no stored message or hold.
     pub unread: Option<usize>,
+    /// The last of the calls arrived at least this many milliseconds ago.
+    pub waited_ms: u64,
     /// A timer that fires, which must be unfinished and due, and its message. The timer is deleted, and the
     /// message is queued as the front of the key. The previous front must come after the timer. It returns
     /// to its place in the order of insertion, without its claim, and its start is [undone](super::Unstart).
@@ -185,6 +189,7 @@ impl CloseTurn {
             followers: Vec::new(),
             calls: Vec::new(),
             unread: None,
+            waited_ms: 0,
             fires: None,
             voids: Vec::new(),
             jobs: Vec::new(),

@@ -68,6 +68,8 @@ pub(super) struct Cast {
     pub(super) stored: usize,
     /// The number of the first call. If the mailbox no longer begins with it, the calls have been stored.
     pub(super) first_call: Option<u64>,
+    /// When that call arrived.
+    pub(super) first_since: Option<Instant>,
 }
 
 /// The end of a turn whose calls have to be stored first. It counts if they then lead on the same state.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::actor::{Actor, Kept, Phase, Stirred};
+use super::actor::{Actor, Kept, Phase, Stirred, View};
 use super::effect::{Effect, Event};
 use super::{Ending, Host};
 use crate::durable::frame::{Frame, Reply};
@@ -21,6 +21,13 @@ use crate::limits::LAPSE_PAUSE;
 use crate::store::actors::{CloseTurn, Closed};
 use crate::store::limits::UNREAD_SIGNALS_MAX;
 use crate::store::{Ended, NewJob, Run, StoreResult};
+use crate::time::Instant;
+
+/// Returns a lower bound of the time between two instants by the store's clock, which may run slower.
+fn elapsed_ms(since: Instant, now: Instant) -> u64 {
+    let elapsed = now.saturating_since(since);
+    (elapsed - elapsed / 500).as_millis() as u64
+}
 
 impl Host {
     pub(super) fn ran(&mut self, actor: &mut Actor, ran: Ran) {
@@ -92,11 +99,46 @@ impl Host {
                 _ => turn.followers.push((job.spec.id, answer)),
             }
         }
+        let last = turn.calls.len().checked_sub(1).and_then(|at| actor.mailbox.get(at));
+        turn.waited_ms = last.map_or(0, |call| elapsed_ms(call.since, self.now));
         self.close(actor, turn);
     }
 
+    /// Fires the timer that a read has found, unless calls arrived before it was due.
+    ///
+    /// `calls_below` is set if the actor has no stored message, and is then as in a [`View`].
+    pub(super) fn timer_is_next(
+        &mut self,
+        actor: &mut Actor,
+        timer: &JobSpec,
+        late: Duration,
+        calls_below: Option<u64>,
+    ) {
+        let read_at = self.opens.sent_at();
+        let is_earlier = |since: Instant| u128::from(elapsed_ms(since, read_at)) > late.as_millis();
+        let calls_below = if let Some(below) = calls_below {
+            actor.leader = None;
+            let calls =
+                actor.mailbox.iter().take_while(|it| it.number < below && is_earlier(it.since));
+            calls.last().map(|call| call.number + 1)
+        } else {
+            // The store does not know when a call arrived that was stored after it had begun.
+            let has_run =
+                actor.kept.as_ref().zip(actor.leader.as_ref()).is_some_and(|(kept, it)| {
+                    it.is_started
+                        && kept.messages == [it.job.spec.id]
+                        && (kept.basis.0, &kept.basis.1)
+                            == (actor.known.state.version, &actor.known.timers)
+                });
+            (has_run && actor.cast.first_since.is_some_and(is_earlier)).then_some(0)
+        };
+        let Some(calls_below) = calls_below else { return self.fire(actor, timer, late) };
+        actor.view = Some(View { followers: Vec::new(), calls_below });
+        actor.stir(Stirred::Surely);
+    }
+
     /// Replaces a due timer by its message. The jobs of void timers are deleted instead.
-    pub(super) fn fire(&mut self, actor: &mut Actor, timer: &JobSpec, late: Duration) {
+    fn fire(&mut self, actor: &mut Actor, timer: &JobSpec, late: Duration) {
         let known = &actor.known;
         let mut turn = CloseTurn::new(actor.key.clone(), known.state.version);
         let (id, enqueued_ms) = (message_of_timer(timer.id), self.unix_ms);

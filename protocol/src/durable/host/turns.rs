@@ -179,7 +179,6 @@ impl Host {
         request.probe.iter().for_each(|job| self.set_clearance(job, Some(!is_restricted)));
         actor.known.timers = timers;
         actor.known.is_clear = next == Next::Nothing && actor.stirred == Stirred::No;
-        let calls_below = if is_complete { calls_below } else { 0 };
         match next {
             Next::Nothing => actor.leader = None,
             Next::Held => {}
@@ -188,7 +187,9 @@ impl Host {
                 let permit = same.map_or(job.permit, |it| it.permit);
                 actor.leader = Some(ClaimedJob { permit, ..job }.into());
             }
-            Next::Timer { spec, late } => return self.fire(actor, &spec, late),
+            Next::Timer { spec, late, is_alone } => {
+                return self.timer_is_next(actor, &spec, late, is_alone.then_some(calls_below));
+            }
             Next::Blocked => {
                 self.end_turn(actor);
                 self.store_mailbox(actor);
@@ -197,6 +198,7 @@ impl Host {
                 return self.leave_to_claims();
             }
         }
+        let calls_below = if is_complete { calls_below } else { 0 };
         actor.view = Some(View { followers, calls_below });
     }
 
@@ -275,7 +277,9 @@ impl Host {
             messages
                 .push(Arc::new(ClaimedJob { due_for, ..ClaimedJob::unclaimed(call.job.clone()) }));
         }
-        Cast { messages, stored, first_call: actor.mailbox.front().map(|call| call.number) }
+        let (first_call, first_since) =
+            actor.mailbox.front().map(|call| (call.number, call.since)).unzip();
+        Cast { messages, stored, first_call, first_since }
     }
 
     fn run(&mut self, actor: &mut Actor) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::JobId;
 use crate::job::{Due, JobSpec, JobState, fired_origin};
+use crate::sim::Path;
 use crate::sim::store::{Applied, Change};
 use crate::sim::world::{Invariant, World};
 
@@ -17,13 +18,14 @@ pub(super) struct TimersInOrder {
 }
 
 impl TimersInOrder {
-    /// Returns the unfinished timers and messages of the same actor that were due before `job`.
+    /// Returns the unfinished timers and messages of the same actor that were due before `due_ms`.
     fn ahead<'a>(
         &'a self,
         world: &'a World,
         job: &'a JobSpec,
+        due_ms: u64,
     ) -> impl Iterator<Item = &'a JobSpec> {
-        let earlier = self.due_ms.iter().filter(|(_, ms)| **ms < self.due_ms[&job.id]);
+        let earlier = self.due_ms.iter().filter(move |(_, ms)| **ms < due_ms);
         let earlier = earlier.map(|(id, _)| &*world.with_jobs().store.hosted[id]);
         earlier.filter(|it| (&it.tenant, &it.key) == (&job.tenant, &job.key))
     }
@@ -43,6 +45,11 @@ impl Invariant for TimersInOrder {
         let changes = || applied.changes.iter().filter_map(|it| Some((it, hosted.get(&it.job)?)));
         for (Change { job, before, after }, spec) in changes() {
             let state = after.as_ref().map(|it| it.state);
+            // A call may be inserted only after it has begun.
+            let wanted = world.with_jobs().clients.wanted.get(job);
+            let call = wanted.filter(|it| matches!(it.message, Some((Path::Call, _))));
+            let called_ms = call
+                .map(|it| now_ms - world.now().as_micros() / 1_000 + it.sent.as_micros() / 1_000);
             let due_ms = *self.due_ms.entry(*job).or_insert_with(|| match spec.due {
                 Due::After { ms } => now_ms + ms,
                 // A call is inserted only after it has run.
@@ -63,7 +70,10 @@ impl Invariant for TimersInOrder {
             // An earlier message of the same turn may have voided a timer.
             let waits = |it: &JobSpec| it.is_timer() && world.standing_of(&it.id).is_some();
             if let Some(first) = (has_fired || is_in_line)
-                .then(|| self.ahead(world, spec).find(|it| has_fired || waits(it)))
+                .then(|| {
+                    self.ahead(world, spec, called_ms.unwrap_or(due_ms))
+                        .find(|it| has_fired || waits(it))
+                })
                 .flatten()
             {
                 return Err(format!("{job} has overtaken {first:?}"));

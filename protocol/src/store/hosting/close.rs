@@ -10,7 +10,6 @@ use crate::store::actors::{Answer, CloseTurn, CloseTurns, Closed};
 use crate::store::limits::UNREAD_SIGNALS_MAX;
 use crate::store::mailbox::{PostSignal, Posted};
 use crate::store::requests::NewJob;
-use crate::store::turns::StateKey;
 
 /// Executes the request on `rows`.
 ///
@@ -89,7 +88,7 @@ fn changes<'a, R: ActorRows>(
     let needs_timers = turn.unread.is_some() || turn.fires.is_some() || !turn.voids.is_empty();
     let mut timers = if needs_timers { rows.timers(key)? } else { Vec::new() };
     if let Some(count) = turn.unread
-        && (timers.len() != count || !is_idle(rows, key, &timers)?)
+        && (timers.len() != count || !is_idle(rows, turn, &timers)?)
     {
         return Ok(None);
     }
@@ -124,10 +123,10 @@ fn answered<'a, R: ActorRows>(
 }
 
 /// Returns `true` if a call has nothing to wait for.
-fn is_idle<R: ActorRows>(rows: &R, key: &StateKey, timers: &[Timer]) -> Result<bool, R::Error> {
-    Ok(first_due(rows.now(), timers).is_none()
-        && rows.line(key, 1)?.is_empty()
-        && !rows.has_hold(key)?)
+fn is_idle<R: ActorRows>(rows: &R, turn: &CloseTurn, timers: &[Timer]) -> Result<bool, R::Error> {
+    Ok(!timers.iter().any(|it| it.was_due(rows.now(), turn.waited_ms))
+        && rows.line(&turn.key, 1)?.is_empty()
+        && !rows.has_hold(&turn.key)?)
 }
 
 fn may_fire<R: ActorRows>(

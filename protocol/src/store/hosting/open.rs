@@ -39,7 +39,7 @@ impl<R: ActorRows> Opening<'_, R> {
             (Some(front), _) if front.is_behind => Next::Blocked,
             (Some(front), _) => self.next_with(front, timer.filter(|_| !has_hold))?,
             (None, _) if has_hold => Next::Blocked,
-            (None, Some(timer)) => self.next_timer(timer)?,
+            (None, Some(timer)) => self.next_timer(timer, true)?,
             (None, None) => Next::Nothing,
         };
         let leads = matches!(next, Next::Held | Next::Message(_));
@@ -66,10 +66,10 @@ impl<R: ActorRows> Opening<'_, R> {
         self.rows.is_paused(job) || self.rows.is_limited(job)
     }
 
-    fn next_timer(&self, timer: &Timer) -> Result<Next, R::Error> {
+    fn next_timer(&self, timer: &Timer, is_alone: bool) -> Result<Next, R::Error> {
         let late = due_for(self.rows.now(), timer.due);
         let job = self.rows.job(timer.seq)?;
-        Ok(job.map_or(Next::Blocked, |job| Next::Timer { spec: job.spec, late }))
+        Ok(job.map_or(Next::Blocked, |job| Next::Timer { spec: job.spec, late, is_alone }))
     }
 
     /// Chooses between the front of the key and the first due timer.
@@ -81,7 +81,7 @@ impl<R: ActorRows> Opening<'_, R> {
             return Ok(Next::Blocked);
         }
         if let Some(timer) = timer.filter(|it| it.overtakes(self.rows.now(), front, &job.spec)) {
-            return self.next_timer(timer);
+            return self.next_timer(timer, false);
         }
         if !is_own {
             return self.claim(front, job);

@@ -20,6 +20,11 @@ impl Timer {
         self.place(now).is_some()
     }
 
+    /// Returns `true` if the timer was already due `ago_ms` before `now`.
+    pub(super) fn was_due(&self, now: StoreTime, ago_ms: u64) -> bool {
+        self.place(now).is_some_and(|(since_ms, _)| now.steady_ms - since_ms >= ago_ms)
+    }
+
     /// Returns `true` if the timer is due, and became so before `message`.
     pub(super) fn precedes(&self, now: StoreTime, message: &Stored) -> bool {
         let other = place(now, message.due, message.seq);

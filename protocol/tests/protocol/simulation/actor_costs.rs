@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_protocol::durable::host::Request;
+use meshwork_protocol::durable::message_of_timer;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sim::jobs::{Act, Call, Deed, Kind};
@@ -10,7 +11,7 @@ use meshwork_protocol::sim::{Order, Path, Wanted, World, for_seeds};
 use meshwork_protocol::store::CrashRule;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 
-use super::actors::{check, job, mesh, to};
+use super::actors::{check, job, mesh, receipt, to};
 use super::jobs_common::{ms, small};
 
 fn wanted(world: &World, job: JobId) -> &Wanted {
@@ -188,4 +189,28 @@ fn idle_hosts_only_poll() {
         let costs = (requests(&mut world).len(), timeouts(&world) - before);
         assert!(costs.0 <= max && costs.1 <= 2 * max as u64, "{costs:?} beside {jobs} jobs");
     }
+}
+
+#[test]
+fn calls_and_a_timer_run_in_the_order_of_their_times() {
+    for_seeds(20, |seed| {
+        // The timer is due during the first call. A call of over a second is stored while it runs.
+        for takes_ms in [&[800][..], &[800, 0, 0], &[1_500]] {
+            let mut world = mesh(seed, small());
+            let arm =
+                world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600, ticks: 1 });
+            let mut order = vec![arm];
+            for takes_ms in takes_ms {
+                world.run_for(ms(50));
+                order.push(world.message(0, Path::Call, to(0, *takes_ms), Deed::Write));
+            }
+            world.run_for(ms(650));
+            order.push(message_of_timer(arm.child("timer")));
+            order.push(world.message(0, Path::Call, to(0, 0), Deed::Write));
+            check(&mut world);
+            for (position, job) in order.into_iter().enumerate() {
+                assert_eq!(receipt(&mut world, job).unwrap().position, position, "{takes_ms:?}");
+            }
+        }
+    });
 }

@@ -219,7 +219,7 @@ fn is_lost(world: &mut World, job: JobId) -> bool {
     matches!(world.row_of(job).and_then(|row| row.recorded), Some(Recorded::Interrupted { .. }))
 }
 
-fn receipt(world: &mut World, job: JobId) -> Option<Receipt> {
+pub(crate) fn receipt(world: &mut World, job: JobId) -> Option<Receipt> {
     let Recorded::Succeeded(reply) = world.row_of(job)?.recorded? else { return None };
     Some(serde_json::from_str(&reply).unwrap())
 }

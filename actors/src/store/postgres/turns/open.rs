@@ -137,7 +137,9 @@ impl Reply {
             (None, _) => Next::Nothing,
             (Some("held"), _) => Next::Held,
             (Some("message"), Some(job)) => Next::Message(job),
-            (Some("timer"), Some(job)) => Next::Timer { spec: job.spec, late },
+            (Some("timer" | "lone timer"), Some(job)) => {
+                Next::Timer { spec: job.spec, late, is_alone: kind == Some("lone timer") }
+            }
             _ => Next::Blocked,
         };
         let is_blocked = next == Next::Blocked;

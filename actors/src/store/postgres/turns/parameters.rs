@@ -18,7 +18,7 @@ use crate::store::postgres::rows::{after_ms, at_ms, millis, number, saturated, t
 use crate::store::postgres::step::{Step, step};
 
 const CLOSE: &str = "SELECT * FROM meshwork.close_turns($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, \
-    $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22)";
+    $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
 /// The parameters of one call. They stay the same if it has to be repeated.
 pub(super) struct Parameters<'a> {
@@ -184,6 +184,7 @@ impl<'a> Parameters<'a> {
             }),
             self.of_turns(|it| it.state.as_ref()?.record.as_deref()),
             self.of_turns(|it| it.unread.map(|timers| number(timers as u64))),
+            self.of_turns(|it| number(it.waited_ms)),
             some(&calls.turns),
             some(&calls.ids),
             some(&calls.texts),

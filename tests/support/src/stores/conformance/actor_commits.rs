@@ -82,6 +82,9 @@ pub(super) async fn an_unread_call_overtakes_no_message_or_timer(t: Subject) {
     assert_eq!(close(&t.store, &a, unread(4, "k", 2)).await, DONE);
     t.clock.advance(MS);
     assert_conflict(&t, &a, unread(5, "k", 2)).await;
+    t.clock.advance(2 * MS);
+    assert_conflict(&t, &a, CloseTurn { waited_ms: 2, ..unread(7, "k", 2) }).await;
+    assert_eq!(close(&t.store, &a, CloseTurn { waited_ms: 3, ..unread(7, "k", 2) }).await, DONE);
     for read in [calling(5, "k"), calling(6, "l")] {
         assert_eq!(close(&t.store, &a, read).await, DONE, "it came first when it was opened");
     }

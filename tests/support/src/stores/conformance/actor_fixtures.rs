@@ -47,7 +47,7 @@ pub(super) async fn next(t: &Subject, owner: &Owner, key: &str) -> String {
             let how = if job.started_in == Some(owner.generation) { "started" } else { "claimed" };
             format!("{how} {}, token {}, attempt {}", number(&job.spec), job.token.0, job.attempt)
         }
-        Next::Timer { spec, late } => {
+        Next::Timer { spec, late, .. } => {
             format!("timer {}, {} ms late", number(&spec), late.as_millis())
         }
         other => format!("{other:?}"),

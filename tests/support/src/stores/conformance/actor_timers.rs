@@ -61,7 +61,7 @@ pub(super) async fn no_claim_or_insert_starts_a_timer(t: Subject) {
         restrict(&t).await;
     }
     let opened = open(&t.store, &b, claiming("k")).await;
-    let timer = Next::Timer { spec: timer(1, "k", 0).into(), late: 2 * MS };
+    let timer = Next::Timer { spec: timer(1, "k", 0).into(), late: 2 * MS, is_alone: true };
     assert_eq!((opened.next, opened.is_complete), (timer, false));
     assert_eq!(close(&t.store, &b, firing(1, "k")).await, MORE);
     let held = ask(&t.store, ClaimsOf { owner: a }).await.unwrap();

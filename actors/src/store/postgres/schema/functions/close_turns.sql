@@ -52,13 +52,15 @@ CREATE OR REPLACE FUNCTION meshwork.calls_of(turns integer[], ids uuid[], texts 
     FROM generate_series(1, cardinality(texts), 10) n
 $$;
 
--- Decides the turns that are 'timed': the actor must have as many timers as its host believes, and none that is due.
-CREATE OR REPLACE FUNCTION meshwork.check_timers(me meshwork.caller, tenants text[], keys text[], unreads bigint[], verdicts text[])
-RETURNS text[] LANGUAGE plpgsql AS $$
+-- Decides the turns that are 'timed': the actor must have as many timers as its host believes, and none that was due
+-- when the calls arrived.
+CREATE OR REPLACE FUNCTION meshwork.check_timers(
+    me meshwork.caller, tenants text[], keys text[], unreads bigint[], waits_ms bigint[], verdicts text[]
+) RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
         SELECT CASE WHEN verdicts[turn] <> 'timed' THEN verdicts[turn] WHEN (
-            SELECT count(*) <> unreads[turn] OR min(t.due_ms) <= me.steady_ms
+            SELECT count(*) <> unreads[turn] OR min(t.due_ms) <= me.steady_ms - waits_ms[turn]
             FROM meshwork.timers_of(tenants[turn], keys[turn], me.unix_ms, me.steady_ms) t
         ) THEN 'conflict' ELSE 'done' END FROM generate_subscripts(keys, 1) turn
     );
@@ -163,7 +165,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.close_turns(
     epoch bigint, name text, generation bigint, is_repeat boolean,
     -- One entry for each turn. The version is null if the state stays, and 0 if it is deleted.
-    tenants text[], keys text[], knowns bigint[], versions bigint[], records text[], unreads bigint[],
+    tenants text[], keys text[], knowns bigint[], versions bigint[], records text[], unreads bigint[], waits_ms bigint[],
     -- For `insert_calls`.
     call_turns integer[], call_ids uuid[], call_texts text[], call_numbers bigint[],
     -- For `apply_effects`. A timer that fires is also among the `voids`, and its message among the `jobs`.
@@ -194,7 +196,7 @@ BEGIN
         FROM generate_subscripts(keys, 1) turn
     );
     IF 'timed' = ANY (verdicts) THEN
-        verdicts := meshwork.check_timers(me, tenants, keys, unreads, verdicts);
+        verdicts := meshwork.check_timers(me, tenants, keys, unreads, waits_ms, verdicts);
     END IF;
     IF me.limit_scopes & {KEYLESS_LIMITS} > 0 OR cardinality(me.paused) > 0 THEN
         verdicts := meshwork.check_restrictions(me, call_turns, call_texts, verdicts);

@@ -1,6 +1,7 @@
 -- Reads what actors have to do next, and claims their first messages. `protocol/src/store/actors.rs` has the rules.
 
--- The response for one actor. `next` is null, 'held', 'message', 'timer' or 'blocked'. Jobs are in the form of `whole`.
+-- The response for one actor. `next` is null, 'held', 'message', 'timer', 'blocked', or 'lone timer' if there is
+-- no stored message. Jobs are in the form of `whole`.
 CREATE TYPE meshwork.opened AS (
     version bigint, record text, timers uuid[], next text, late_ms bigint, job bytea, followers bytea[], is_complete boolean,
     is_restricted boolean
@@ -103,7 +104,7 @@ BEGIN
     LOOP
         it := ROW(
             coalesce(turn.version, 0), turn.record, turn.timers[:{LISTED_TIMERS_MAX}],
-            CASE WHEN turn.has_hold THEN 'blocked' WHEN turn.timer IS NOT NULL THEN 'timer' END, me.steady_ms - turn.timer[1], NULL, NULL,
+            CASE WHEN turn.has_hold THEN 'blocked' WHEN turn.timer IS NOT NULL THEN 'lone timer' END, me.steady_ms - turn.timer[1], NULL, NULL,
             turn.timer IS NULL AND NOT turn.has_hold,
             turn.handler IS NOT NULL AND meshwork.is_restricted(me, turn.limit_key, turn.tenant, turn.queue, turn.handler)
         )::meshwork.opened;
@@ -121,7 +122,7 @@ BEGIN
         ELSIF it.next = 'unsettled' THEN
             unsettled := unsettled || turn.first;
             it.next := 'blocked';
-        ELSIF it.next IN ('message', 'timer') THEN
+        ELSIF it.next IN ('message', 'timer', 'lone timer') THEN
             next_job := CASE it.next WHEN 'message' THEN turn.first ELSE turn.timers[array_position(turn.seqs, turn.timer[2])] END;
             recalls := recalls OR it.next = 'message';
             SELECT meshwork.whole(s, j, me.steady_ms) INTO it.job FROM meshwork.job_states s, meshwork.jobs j WHERE s.id = next_job AND j.id = next_job;
