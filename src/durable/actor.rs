@@ -280,7 +280,8 @@ impl<A: DurableActor> DurableContext<A> {
     /// Sends `message` to this actor every `period`, until the timer `name` is cleared or replaced.
     ///
     /// The timer goes on even if one of its messages fails, unlike one that its own message sets again.
-    /// After a delay it fires once, and skips the other ticks that it has missed.
+    /// After a delay it fires once, and skips the other ticks that it has missed. If a message becomes a
+    /// dead letter because its node crashes, the timer backs off, from 30 s up to a day.
     ///
     /// # Errors
     /// Returns a permanent error if `period` is zero, and otherwise as [`set_timer`](Self::set_timer) does.
@@ -318,7 +319,7 @@ impl<A: DurableActor> DurableContext<A> {
                 "the period of the timer `{name}` is zero; use at least 1 ms"
             )));
         };
-        let timer = Timer::Repeating { message: self.schedule(name, every_ms, message)?, every_ms };
+        let timer = Timer::repeating(self.schedule(name, every_ms, message)?, every_ms);
         self.timers.0.insert(name.into(), timer);
         Ok(())
     }

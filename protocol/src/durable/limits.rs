@@ -86,3 +86,10 @@ pub const PROBED_FIELDS_MAX: usize = 32;
 
 /// The depth to which a state is searched for unknown fields. Each level parses its part again.
 pub const FIELD_DEPTH_MAX: usize = 24;
+
+/// The delay of a repeating timer whose last message has died in crashes. It is short, because a message with
+/// one attempt can die of another's crash, and grows tenfold with each such message in a row.
+pub const CRASHED_TIMER_DELAY: Duration = Duration::from_secs(30);
+
+/// The longest such delay, after which a repaired timer continues without an operator.
+pub const CRASHED_TIMER_DELAY_MAX: Duration = Duration::from_secs(86_400);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::fields::Shelf;
+use super::limits::{CRASHED_TIMER_DELAY, CRASHED_TIMER_DELAY_MAX};
 use crate::id::{JobId, NodeId};
 use crate::job::{Due, JobSpec};
 use crate::store::NewJob;
@@ -65,10 +66,21 @@ pub enum Timer {
         message: JobId,
         /// Its period.
         every_ms: u64,
+        /// The id of its last message, unless it has been delayed for that one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        previous: Option<JobId>,
+        /// How many of its messages in a row have died in crashes.
+        #[serde(default)]
+        delays: u32,
     },
 }
 
 impl Timer {
+    /// Returns a repeating timer that has not fired yet.
+    pub fn repeating(message: JobId, every_ms: u64) -> Self {
+        Self::Repeating { message, every_ms, previous: None, delays: 0 }
+    }
+
     /// Returns the id of the timer's next message.
     pub fn message(&self) -> JobId {
         let (Self::Once(message) | Self::Repeating { message, .. }) = self;
@@ -113,18 +125,49 @@ impl Timers {
         node: &NodeId,
     ) -> Option<NewJob> {
         let (name, timer) = self.0.extract_if(.., |_, it| it.message() == message.id).next()?;
-        let Timer::Repeating { every_ms, .. } = timer else { return None };
+        let Timer::Repeating { every_ms, previous, delays, .. } = timer else { return None };
         let ms = every_ms - (late.as_millis() % u128::from(every_ms.max(1))) as u64;
-        // Stores need ids that grow with time.
-        let random = message.id.child("next");
-        let id = JobId::from_parts(
-            message.enqueued_ms,
-            std::array::from_fn(|at| random.as_bytes()[6 + at]),
-        );
-        let origin = crate::job::timer_origin();
-        let mut spec = JobSpec { id, due: Due::After { ms }, origin, ..message.clone() };
-        spec.terms.serial = None;
-        self.0.insert(name, Timer::Repeating { message: message_of_timer(id), every_ms });
-        Some(NewJob { spec: spec.into(), affinity: node.clone(), claim: false, start: false })
+        let job = next_job(message, ms, node);
+        let timer = Timer::Repeating {
+            message: message_of_timer(job.spec.id),
+            every_ms,
+            previous: Some(message.id),
+            delays: if previous.is_some() { 0 } else { delays },
+        };
+        self.0.insert(name, timer);
+        Some(job)
     }
+
+    /// Returns the message that the timer of `message` sent last.
+    pub(super) fn previous(&self, message: JobId) -> Option<JobId> {
+        match self.0.values().find(|it| it.message() == message)? {
+            Timer::Once(_) => None,
+            Timer::Repeating { previous, .. } => *previous,
+        }
+    }
+
+    /// Delays the repeating timer of `tick`, whose previous message has died in crashes. Returns its new job
+    /// for `node`, and the delay.
+    pub(super) fn delay(&mut self, tick: &JobSpec, node: &NodeId) -> Option<(NewJob, Duration)> {
+        let timer = self.0.values_mut().find(|it| it.message() == tick.id)?;
+        let Timer::Repeating { message, previous, delays, .. } = timer else { return None };
+        let delay =
+            (CRASHED_TIMER_DELAY * 10_u32.saturating_pow(*delays)).min(CRASHED_TIMER_DELAY_MAX);
+        let job = next_job(tick, delay.as_millis() as u64, node);
+        (*message, *previous) = (message_of_timer(job.spec.id), None);
+        *delays = delays.saturating_add(1);
+        Some((job, delay))
+    }
+}
+
+/// Returns the job of a timer that sends `message` again after `ms`.
+fn next_job(message: &JobSpec, ms: u64, node: &NodeId) -> NewJob {
+    // Stores need ids that grow with time.
+    let random = message.id.child("next");
+    let id =
+        JobId::from_parts(message.enqueued_ms, std::array::from_fn(|at| random.as_bytes()[6 + at]));
+    let origin = crate::job::timer_origin();
+    let mut spec = JobSpec { id, due: Due::After { ms }, origin, ..message.clone() };
+    spec.terms.serial = None;
+    NewJob { spec: spec.into(), affinity: node.clone(), claim: false, start: false }
 }

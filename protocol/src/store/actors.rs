@@ -168,6 +168,8 @@ pub struct CloseTurn {
     /// to its place in the order of insertion, without its claim, and its start is [undone](super::Unstart).
     /// If the message's id exists, only the timer is deleted. Such a turn has no leader, followers or calls.
     pub fires: Option<(JobId, NewJob)>,
+    /// The last message of the timer that fires, which must not be [interrupted](Closed::Interrupted).
+    pub previous: Option<JobId>,
     /// Timers of the actor to delete, even if they are claimed. Other ids, and jobs with a serial key, are ignored.
     /// A timer that is the prerequisite of an unfinished job is cancelled instead, also when it fires.
     pub voids: Vec<JobId>,
@@ -191,6 +193,7 @@ impl CloseTurn {
             unread: None,
             waited_ms: 0,
             fires: None,
+            previous: None,
             voids: Vec::new(),
             jobs: Vec::new(),
             signals: Vec::new(),
@@ -228,6 +231,8 @@ pub enum Closed {
     Declined,
     /// A condition on the state, the leader, the followers, the order or the timers does not hold.
     Conflict,
+    /// The [previous](CloseTurn::previous) message is dead because of crashes or expired leases.
+    Interrupted,
     /// This receiver of a signal had [too many](super::limits::UNREAD_SIGNALS_MAX) unread signals before
     /// the turn. One turn may take it past that limit.
     Full(JobId),

@@ -65,6 +65,17 @@ impl Reports {
                      deploy code that can read it, or replace the state",
                 );
             }
+            Event::TimerDelayed(timer, delay) => {
+                tracing::warn!(
+                    actor = timer.key.as_deref(),
+                    tenant = %timer.tenant,
+                    job = %timer.id,
+                    ?delay,
+                    runbook = "docs/RUNBOOK.md#dead-job",
+                    "a repeating timer is delayed because crashes made its last message a dead letter; \
+                     fix the cause, and run this job now to resume the timer",
+                );
+            }
             Event::Undelivered(actor, signal) => {
                 let Some(untold) = self.undelivered.admit(Clock.now()) else { return };
                 tracing::warn!(

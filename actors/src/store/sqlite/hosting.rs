@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::{FencingToken, JobId, Owner};
-use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
+use meshwork_protocol::job::{Cause, ClaimedJob, JobSpec, JobState};
 use meshwork_protocol::store::actors::{Answer, CloseTurns, OpenTurns, timer_address};
 use meshwork_protocol::store::clock::{DueTime, StoreTime};
 use meshwork_protocol::store::hosting::{
@@ -31,7 +31,7 @@ use super::{holds, mailbox, reads, signals, states, timers};
 macro_rules! stored {
     ($index:literal, $($where:tt)+) => {
         sql!("
-            SELECT seq, state, token, owner, due_by, due_ms, expires_by, expires_ms, error IS NOT NULL
+            SELECT seq, state, token, owner, due_by, due_ms, expires_by, expires_ms, error IS NOT NULL, cause
             FROM job_states " $index " WHERE tenant = ?1 AND serial_key = ?2 AND " $($where)+)
     };
 }
@@ -151,6 +151,7 @@ impl<'a> Hosting<'a> {
             is_blocked: due_by.cast_unsigned() & AFTER != 0 || due_by == PARKED,
             is_expired: may_expire && self.tx.now.until(due_time(row, 6)?) == 0,
             has_error: row.get(8)?,
+            is_interrupted: row.get::<_, Option<i64>>(9)? == Some(Cause::Interrupted as i64),
         })
     }
 }

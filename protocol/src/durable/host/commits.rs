@@ -148,6 +148,7 @@ impl Host {
         let affinity = self.place(&message, &self.owner.node);
         match known.state.record.as_deref().map(serde_json::from_str::<Record>).transpose() {
             Ok(Some(mut record)) if record.timers.has(timer.id) => {
+                turn.previous = record.timers.previous(id);
                 turn.jobs.extend(record.timers.fire(&message, late, &affinity));
                 turn.state = Some(known.state.with(Some(record.to_json()), self.rng.i64(..)));
             }
@@ -167,6 +168,20 @@ impl Host {
         turn.fires = turn.voids.is_empty().then_some((timer.id, message));
         actor.cast.messages.clear();
         self.close(actor, turn);
+    }
+
+    /// Returns a turn that delays the timer of `refused`. Otherwise each tick would have a new crash budget.
+    fn delay_timer(&mut self, actor: &Actor, refused: &CloseTurn) -> Option<CloseTurn> {
+        let ((timer, message), state) = (refused.fires.as_ref()?, &actor.known.state);
+        let mut record: Record = serde_json::from_str(state.record.as_deref()?).ok()?;
+        let (job, delay) = record.timers.delay(&message.spec, &message.affinity)?;
+        self.effects.push_back(Effect::Event(Event::TimerDelayed(job.spec.clone(), delay)));
+        Some(CloseTurn {
+            state: Some(state.with(Some(record.to_json()), self.rng.i64(..))),
+            voids: vec![*timer],
+            jobs: vec![job],
+            ..CloseTurn::new(actor.key.clone(), state.version)
+        })
     }
 
     fn close(&mut self, actor: &mut Actor, turn: CloseTurn) {
@@ -201,6 +216,12 @@ impl Host {
                 return self.abort(actor, "the actor's state was changed while the message ran");
             }
             Ok(Closed::Conflict) => return self.start_over(actor),
+            Ok(Closed::Interrupted) => {
+                return match self.delay_timer(actor, turn) {
+                    Some(turn) => self.close(actor, turn),
+                    None => self.start_over(actor),
+                };
+            }
             Ok(Closed::Full(job)) => format!("job {job} has {UNREAD_SIGNALS_MAX} unread signals"),
             Err(error) => error.to_string(),
         };

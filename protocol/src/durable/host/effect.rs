@@ -155,6 +155,8 @@ pub enum Event {
     Loaded(StateKey),
     /// Neither this node nor a peer can read an actor's state.
     Unreadable(StateKey),
+    /// A repeating timer gets this job and delay, because its last message has died in crashes.
+    TimerDelayed(Arc<JobSpec>, Duration),
     /// The receiver of an actor's signal is unknown or has finished.
     Undelivered(StateKey, PostSignal),
 }

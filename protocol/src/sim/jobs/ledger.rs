@@ -125,7 +125,7 @@ impl Ledger {
                 let (due, origin, message) =
                     (Due::After { ms }, timer_origin(), message_of_timer(first));
                 send(JobSpec { due, origin, ..child("timer", Deed::Tick(name, first), None) });
-                let repeating = Timer::Repeating { message, every_ms: ms };
+                let repeating = Timer::repeating(message, ms);
                 desk.timers.0.insert(
                     name.to_string(),
                     if ticks > 1 { repeating } else { Timer::Once(message) },

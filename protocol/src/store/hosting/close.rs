@@ -55,6 +55,13 @@ fn close<R: ActorRows>(rows: &mut R, turn: &CloseTurn) -> Result<Closed, R::Erro
         return Ok(Closed::Declined);
     }
     let Some(changes) = changes(rows, turn, leader)? else { return Ok(Closed::Conflict) };
+    if let Some(job) = &turn.previous
+        && rows
+            .find(&turn.key, job)?
+            .is_some_and(|it| it.state == JobState::Dead && it.is_interrupted)
+    {
+        return Ok(Closed::Interrupted);
+    }
     for signal in &turn.signals {
         if let Some((job, UNREAD_SIGNALS_MAX..)) = rows.unread_signals(&signal.to)? {
             return Ok(Closed::Full(job));

@@ -53,6 +53,8 @@ pub struct Stored {
     pub is_expired: bool,
     /// Whether the job has an error, or the reason for a snooze.
     pub has_error: bool,
+    /// Whether the job, if it is dead, was interrupted and did not fail.
+    pub is_interrupted: bool,
 }
 
 /// An unfinished job in the index of an actor's timers.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::row::{Row, SerialKey};
 use super::{Apply, JobTable};
 use crate::id::{FencingToken, JobId, Owner};
-use crate::job::{ClaimedJob, JobSpec, JobState};
+use crate::job::{Cause, ClaimedJob, JobSpec, JobState};
 use crate::store::actors::{Answer, CloseTurns, Closed, OpenTurns, Opened};
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
@@ -72,6 +72,7 @@ impl Hosting<'_> {
             is_blocked: row.is_after || row.is_parked,
             is_expired: row.expires.is_some_and(|expires| self.now.until(expires) == 0),
             has_error: row.error.is_some(),
+            is_interrupted: row.cause == Some(Cause::Interrupted),
         }
     }
 }

@@ -8,8 +8,8 @@ use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::sim::jobs::{Act, Call, Deed, Kind};
 use meshwork_protocol::sim::{Order, Path, Wanted, World, for_seeds};
-use meshwork_protocol::store::CrashRule;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
+use meshwork_protocol::store::{CountJobs, CrashRule};
 
 use super::actors::{check, job, mesh, receipt, to};
 use super::jobs_common::{ms, small};
@@ -213,4 +213,27 @@ fn calls_and_a_timer_run_in_the_order_of_their_times() {
             }
         }
     });
+}
+
+#[test]
+fn repeating_timer_backs_off_while_its_messages_die_in_crashes() {
+    let mut world = mesh(1, small());
+    let order = Order { max_attempts: 1, ..to(0, 300) };
+    world.message(0, Path::Call, order, Deed::Arm { name: 0, ms: 1_000, ticks: 2 });
+    let mut since = world.now();
+    for (delay_s, crashes) in [(0, true), (30, true), (300, false), (0, true), (30, false)] {
+        world.run_for(ms(500));
+        while world.ask(&CountJobs).of(JobState::Running) == 0 {
+            assert!(world.now() < since + ms((delay_s + 20) * 1_000), "no tick after {delay_s} s");
+            world.run_for(ms(50));
+        }
+        assert!(world.now() >= since + ms(delay_s * 1_000), "a tick within {delay_s} s");
+        since = world.now();
+        if crashes {
+            (0..3).for_each(|host| world.crash(host));
+            (0..3).for_each(|host| world.start(host));
+            world.run_for(ms(10_000));
+        }
+    }
+    check(&mut world);
 }

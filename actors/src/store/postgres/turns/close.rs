@@ -96,6 +96,7 @@ fn replies(row: &Row) -> Result<Option<Vec<Closed>>, RowError> {
             },
             "declined" => Closed::Declined,
             "conflict" => Closed::Conflict,
+            "interrupted" => Closed::Interrupted,
             receiver => Closed::Full(receiver.parse()?),
         })
     };

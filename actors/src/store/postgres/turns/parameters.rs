@@ -95,6 +95,7 @@ struct FireRow {
     turn: i32,
     timer: JobId,
     message: JobId,
+    previous: Option<JobId>,
 }
 
 #[derive(Serialize)]
@@ -150,7 +151,12 @@ impl<'a> Parameters<'a> {
 
     fn push_effects(&mut self, turn: i32, it: &'a CloseTurn) {
         if let Some((timer, message)) = &it.fires {
-            self.fires.push(FireRow { turn, timer: *timer, message: message.spec.id });
+            self.fires.push(FireRow {
+                turn,
+                timer: *timer,
+                message: message.spec.id,
+                previous: it.previous,
+            });
         }
         let timers = it.fires.iter().map(|it| &it.0).chain(&it.voids);
         self.voids.extend(timers.map(|&timer| VoidRow { turn, timer }));

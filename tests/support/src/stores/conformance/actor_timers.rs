@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::job::{JobSpec, JobState, Recorded, timer_origin};
+use meshwork_protocol::job::{Disposition, JobSpec, JobState, Recorded, timer_origin};
 use meshwork_protocol::store::actors::*;
 use meshwork_protocol::store::limits::{LISTED_TIMERS_MAX, TIMER_RECHECK};
 use meshwork_protocol::store::*;
@@ -208,4 +208,21 @@ pub(super) async fn only_the_newest_timers_are_listed_but_any_can_be_next(t: Sub
     let listed = open(&t.store, &a, reading("k")).await.timers;
     assert!(listed.into_iter().eq((1..=max).rev().map(id)));
     assert_eq!(next(&t, &a, "k").await, "timer 0, 0 ms late");
+}
+
+pub(super) async fn a_timer_does_not_fire_after_an_interrupted_message(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (n, key, end, expected) in [
+        (1, "k", Disposition::Interrupted("crashed".into()), Closed::Interrupted),
+        (3, "l", Disposition::Dead("failed".into()), MORE),
+    ] {
+        put(&t, [fired(n, key), timer(n + 1, key, 1)]).await;
+        next(&t, &a, key).await;
+        finish(&t.store, vec![Ended { claim: claim(n, 1), disposition: end }]).await;
+        t.clock.advance(MS);
+        let turn = CloseTurn { previous: Some(id(n)), ..firing(n + 1, key) };
+        assert_eq!(close(&t.store, &a, turn).await, expected);
+    }
+    let after_pruning = CloseTurn { previous: Some(id(9)), ..firing(2, "k") };
+    assert_eq!(close(&t.store, &a, after_pruning).await, MORE);
 }

@@ -114,6 +114,7 @@ cases! {
     actor_timers {
         timers_and_messages_are_ordered_by_due_time_and_then_insertion,
         no_claim_or_insert_starts_a_timer,
+        a_timer_does_not_fire_after_an_interrupted_message,
         a_claimed_timer_that_is_not_next_waits_again_in_its_place,
         a_timer_takes_the_front_from_a_message_of_the_owner,
         some_fronts_stay_ahead_of_every_timer,

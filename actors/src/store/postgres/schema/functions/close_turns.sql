@@ -1,7 +1,7 @@
 -- Commits the turns of actors. `protocol/src/store/actors.rs` has the rules, and `ACTORS.md` explains the locks.
 --
--- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict' or the id of a full receiver.
--- The write of the state is the last check, so a refused turn has changed nothing.
+-- A turn's *verdict* is 'done' unless a check makes it 'repeated', 'declined', 'conflict', 'interrupted' or the id of a
+-- full receiver. The write of the state is the last check, so a refused turn has changed nothing.
 
 -- Writes the new states. A turn whose state has changed since it was checked is refused.
 CREATE OR REPLACE FUNCTION meshwork.write_states(

@@ -22,7 +22,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Checks that each timer that fires is due and ahead of its key's front, and takes the key's slot.
+-- Checks that each timer that fires is due and ahead of its key's front, and that its previous message has not died
+-- in crashes. Takes the key's slot.
 CREATE OR REPLACE FUNCTION meshwork.check_fires(me meshwork.caller, tenants text[], keys text[], fires json, INOUT verdicts text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -48,6 +49,12 @@ BEGIN
         )
     LOOP
         verdicts[refused] := 'conflict';
+    END LOOP;
+    FOR refused IN
+        SELECT u.turn FROM json_to_recordset(fires) u(turn integer, previous uuid) WHERE verdicts[u.turn] = 'done'
+            AND (SELECT s.state = {DEAD} AND s.cause = {INTERRUPTED} FROM meshwork.job_states s WHERE s.id = u.previous)
+    LOOP
+        verdicts[refused] := 'interrupted';
     END LOOP;
 END $$;
 
