@@ -8,6 +8,7 @@ macro_rules! sql {
     (@ RUNNING) => { 3 };
     (@ SUCCEEDED) => { 4 };
     (@ FAILED) => { 5 };
+    (@ DEAD) => { 6 };
     (@ CANCELLED) => { 7 };
     (@ UNFINISHED) => { "(0, 1, 2, 3, 5)" };
     // The bits of `due_by`.
