@@ -10,6 +10,7 @@ use meshwork_actors::jobs::attempt_log::{self, AttemptLog};
 use meshwork_actors::jobs::enqueue::Job;
 use meshwork_actors::jobs::runner::{Attempt, Runner};
 use meshwork_actors::runtime::fair::BlockingPool;
+use meshwork_actors::runtime::work::WORK;
 use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::job::{AttemptEnd, JobSpec, RetryPolicy};
 use tokio::sync::oneshot;
@@ -100,8 +101,10 @@ impl<J: Job, Args: 'static, H: BlockingHandler<J, Args>> Runner for BlockingRunn
             let _ = begins.send(());
             attempt_log::CURRENT.sync_scope(log, || {
                 let cx = JobContext(attempt);
+                let call =
+                    |job: J| WORK.sync_scope(Some(cx.0.job.clone()), || handler.call(job, &cx));
                 arguments::<J>(&cx.0)
-                    .map_or_else(|end| end, |job| checked_end_of::<J>(&cx, handler.call(job, &cx)))
+                    .map_or_else(|end| end, |job| checked_end_of::<J>(&cx, call(job)))
             })
         });
         Box::pin(run_in_thread(begun, at_most_once, limit, run))

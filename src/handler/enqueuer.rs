@@ -38,7 +38,11 @@ impl Enqueuer {
     }
 
     /// Offers a job to the host of actors, if it is addressed like a message.
-    pub(crate) async fn call(&self, job: Option<&UntypedEnqueue>) -> Reply {
+    pub(crate) async fn call(
+        &self,
+        job: Option<&UntypedEnqueue>,
+        handler: Option<oneshot::Receiver<()>>,
+    ) -> Reply {
         let is_message = |it: &&UntypedEnqueue| {
             it.pinned
                 && it.key.is_some()
@@ -47,7 +51,7 @@ impl Enqueuer {
         };
         let Some(job) = job.filter(is_message) else { return Reply::Declined };
         let (caller, reply) = oneshot::channel();
-        match self.host.try_send(CallActor(job.clone(), caller)) {
+        match self.host.try_send(CallActor(job.clone(), caller, handler)) {
             Ok(()) => {}
             Err(SendError::Full(call)) => drop(self.host.send(call).await),
             Err(SendError::Closed(_)) => return Reply::Declined,

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
+use meshwork_actors::runtime::work::is_in_handler;
 use meshwork_protocol::durable::Reply;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::Recorded;
+use tokio::sync::oneshot;
 
 use super::builder::MeshBuilder;
 use super::handle::mesh::Mesh;
@@ -149,7 +151,8 @@ impl Mesh {
     #[doc(alias = "ask")]
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
-        let ticket = match self.enqueuer().call(job.request()).await {
+        let (_waiting, handler) = is_in_handler().then(oneshot::channel::<()>).unzip();
+        let ticket = match self.enqueuer().call(job.request(), handler).await {
             Reply::Done(result) => {
                 return Ok(Outcome::try_from(Recorded::Succeeded(result))?.into_result()?);
             }

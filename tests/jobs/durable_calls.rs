@@ -335,3 +335,81 @@ async fn two_types_cannot_have_one_name() {
     let Err(error @ StartError::Registration { .. }) = started else { panic!("it has started") };
     assert!(error.to_string().contains("NewTill are both named \"till\""), "{error}");
 }
+
+/// Uses the node in each way: a direct call, one that fails first, one behind stored messages, and one
+/// that is enqueued.
+async fn pay_six_cents(mesh: &Mesh) -> Result<(), CallError> {
+    mesh.call(to("k", &Pay::Now)).await?;
+    mesh.call(to("k", &Pay::At(2))).await?;
+    mesh.enqueue(to("k", &Pay::Now)).await?;
+    mesh.enqueue_all([to("k", &Pay::Now)]).await?;
+    mesh.call(to("k", &Pay::Now)).await?;
+    assert_eq!(mesh.call(to("k", &Pay::Now).expires_in(HOUR)).await?.cents, 6);
+    Ok(())
+}
+
+async fn pay_after_gate(_: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
+    shop.log.add("export");
+    drop(shop.gate.acquire().await);
+    pay_six_cents(&cx.mesh()?).await?;
+    shop.log.add("paid");
+    Ok(())
+}
+
+/// Pays when it stops.
+struct Cashier(Option<Mesh>, Shop);
+
+impl actix::Actor for Cashier {
+    type Context = actix::Context<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        self.1.log.add("export");
+    }
+
+    fn stopping(&mut self, ctx: &mut Self::Context) -> actix::Running {
+        use actix::{ActorContext, ActorFutureExt, AsyncContext};
+
+        let (Some(mesh), shop) = (self.0.take(), self.1.clone()) else {
+            return actix::Running::Stop;
+        };
+        let flush = actix::fut::wrap_future::<_, Self>(async move {
+            drop(shop.gate.acquire().await);
+            pay_six_cents(&mesh).await.unwrap();
+            shop.log.add("paid");
+        });
+        ctx.wait(flush.map(|(), _, ctx| ctx.stop()));
+        actix::Running::Continue
+    }
+}
+
+#[actix::test]
+async fn jobs_and_singletons_call_and_enqueue_while_their_node_drains() {
+    let cases = [(true, false), (true, true), (false, false), (false, true)];
+    join_all(cases.map(async |(is_job, has_peer)| {
+        let shop = Shop::new();
+        let mut node = shop.builder("a").job(pay_after_gate).actor::<Till, Pay>();
+        if !is_job {
+            let shop = shop.clone();
+            node = node.singleton_with(meshwork::Singleton::new("cashier", move |cx| {
+                Cashier(Some(cx.mesh()), shop.clone())
+            }));
+        }
+        let a = node.start().await.unwrap();
+        if is_job {
+            a.enqueue(Enqueue::new(&Export { calls: true })).await.unwrap();
+        }
+        eventually("it runs", async || shop.log.count("export") == 1).await;
+        if has_peer {
+            link(&a, &shop.start::<Till>("b", Some(&a)).await).await;
+        }
+        let (report, ()) = tokio::join!(a.shutdown(HOUR / 60), async {
+            eventually("others are refused", async || {
+                a.enqueue(to("other", &Pay::Now)).await.is_err()
+            })
+            .await;
+            shop.gate.close();
+        });
+        assert!(report.finished && shop.log.count("paid") == 1, "{is_job} {has_peer}");
+    }))
+    .await;
+}

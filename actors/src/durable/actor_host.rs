@@ -102,7 +102,7 @@ pub struct Setup {
 pub struct ActorHost {
     driver: Driver<Host>,
     setup: Setup,
-    callers: HashMap<u64, oneshot::Sender<Reply>>,
+    callers: HashMap<u64, (oneshot::Sender<Reply>, Option<oneshot::Receiver<()>>)>,
     last_caller: u64,
     /// Drops and cancels each running task.
     tasks: HashMap<u64, (AbortHandle, watch::Sender<bool>)>,
@@ -207,7 +207,13 @@ impl Carrier for ActorHost {
             Effect::Nudge(node, nudge) => self.nudges.push((node, nudge)),
             // The callers may have given up.
             Effect::Reply(caller, reply) => {
-                _ = self.callers.remove(&caller).map(|it| it.send(reply));
+                let Some((sender, handler)) = self.callers.remove(&caller) else { return };
+                if let Some(left) = handler.filter(|_| !matches!(reply, Reply::Done(_))) {
+                    ctx.spawn(left.into_actor(self).map(move |_, host, ctx| {
+                        host.input(Input::HandlerLeft(caller), ctx);
+                    }));
+                }
+                _ = sender.send(reply);
             }
             Effect::Idle => self.idle_waiters.drain(..).for_each(|waiter| _ = waiter.send(())),
             Effect::Event(event) => {
@@ -256,13 +262,18 @@ impl Handler<Flush> for ActorHost {
 impl Handler<CallActor> for ActorHost {
     type Result = ();
 
-    fn handle(&mut self, CallActor(mut request, caller): CallActor, ctx: &mut Self::Context) {
+    fn handle(
+        &mut self,
+        CallActor(mut request, sender, handler): CallActor,
+        ctx: &mut Self::Context,
+    ) {
         let Setup { identity, max_attempts, .. } = &self.setup;
         drop(records::enqueuing(&identity.node, std::slice::from_mut(&mut request)));
         let job = request.into_job(&identity.node, unix_ms(), max_attempts);
         self.last_caller += 1;
-        self.callers.insert(self.last_caller, caller);
-        self.gather([Input::Call { caller: self.last_caller, job }], ctx);
+        let (caller, is_of_handler) = (self.last_caller, handler.is_some());
+        self.callers.insert(caller, (sender, handler));
+        self.gather([Input::Call { caller, job, is_of_handler }], ctx);
     }
 }
 

@@ -10,9 +10,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::request::enqueue::UntypedEnqueue;
 
 /// Asks `ActorHost` for the result of a message. The call goes on if the receiver is dropped.
+///
+/// The last field is set for a handler or a singleton, which drops its sender when it stops waiting.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct CallActor(pub UntypedEnqueue, pub oneshot::Sender<Reply>);
+pub struct CallActor(
+    pub UntypedEnqueue,
+    pub oneshot::Sender<Reply>,
+    pub Option<oneshot::Receiver<()>>,
+);
 
 /// The turns that an `ActorShard` is to run.
 #[derive(Message)]

@@ -31,6 +31,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
+use crate::runtime::work::WORK;
 
 /// Whose handler an arbiter polls now, and since when: written there before and after each poll, and read by
 /// other threads, for one that is blocked cannot say so.
@@ -184,7 +185,7 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     let limit = runner.timeout(&attempt.job.spec);
     let (cancelled, steps) = (attempt.cancelled.clone(), attempt.steps.clone());
     let (job, extensions) = (attempt.job.clone(), attempt.extensions.clone());
-    let run = Guarded::new(async move { runner.run(attempt).await });
+    let run = Guarded::new(WORK.scope(Some(job.clone()), async move { runner.run(attempt).await }));
     let mut end = tokio::select! {
         biased;
         end = timed(limit, run) => end,

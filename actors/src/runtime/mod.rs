@@ -15,3 +15,4 @@ pub mod subscribers;
 pub mod tenant_metrics;
 pub mod throttle;
 pub mod traces;
+pub mod work;

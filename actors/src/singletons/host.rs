@@ -27,6 +27,7 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use crate::runtime::clock::{Clock, unix_ms};
 use crate::runtime::guard::guarded;
 use crate::runtime::identity::Identity;
+use crate::runtime::work::WORK;
 use crate::singletons::instance::Instance;
 use crate::singletons::messages::Incoming;
 use crate::store::messages::{AskStore, Call};
@@ -151,7 +152,7 @@ impl Host {
         if !self.identity.lease_holds(run.generation, now) || deadline.is_some_and(|at| at <= now) {
             return Poll::Ready(None);
         }
-        let Err(panic) = ready!(self.create_and_poll(run, cx)) else {
+        let Err(panic) = ready!(WORK.sync_scope(None, || self.create_and_poll(run, cx))) else {
             tracing::info!(singleton = self.name, "a singleton has stopped");
             return Poll::Ready(Some("the actor stopped by itself".into()));
         };

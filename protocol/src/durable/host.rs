@@ -85,6 +85,8 @@ pub struct Host {
     kinds: BTreeSet<Arc<str>>,
     owner: Owner,
     is_leased: bool,
+    is_draining: bool,
+    /// A draining host is closed, except while a handler awaits a stored message.
     is_closed: bool,
     is_idle_awaited: bool,
     now: Instant,
@@ -108,6 +110,8 @@ pub struct Host {
     sweep_at: Option<Instant>,
 
     // The calls.
+    /// The callers that are handlers or singletons, each with whether it awaits a stored message.
+    handlers: BTreeMap<u64, bool>,
     call_units: (usize, BTreeMap<Tenant, usize>),
     /// The calls that were passed on, oldest first, each with its node.
     relayed: BTreeMap<u64, (NodeId, Call)>,
@@ -144,6 +148,7 @@ impl Host {
             accepts: config.here.only(|handler| config.types.contains_key(handler)),
             kinds: config.types.values().cloned().collect(),
             is_leased: true,
+            is_draining: false,
             is_closed: false,
             is_idle_awaited: false,
             now: Instant::ZERO,
@@ -159,6 +164,7 @@ impl Host {
             suspects: VecDeque::new(),
             last_suspect: None,
             sweep_at: None,
+            handlers: BTreeMap::new(),
             call_units: Default::default(),
             relayed: BTreeMap::new(),
             storing: BTreeMap::new(),
@@ -332,6 +338,18 @@ impl Host {
         }
     }
 
+    /// Closes a draining host, unless a handler awaits a message that no other node may be left to run.
+    fn close_unless_needed(&mut self) {
+        if self.is_draining && !self.handlers.values().any(|is_stored| *is_stored) {
+            self.is_closed = true;
+            self.suspects.clear();
+            self.with_each(
+                |it| matches!(it.phase, Phase::Queued(_) | Phase::Suspect),
+                Self::leave_seat,
+            );
+        }
+    }
+
     /// Drops all turns and claims, which the end of the lease returns to the store. Calls are stored.
     fn cancel_all(&mut self) {
         self.is_leased = false;
@@ -372,7 +390,10 @@ impl Host {
         }
         if !self.is_idle() {
             self.sweep_at.get_or_insert(self.now + SWEEP_EVERY);
-        } else if !self.intake.is_claiming() && std::mem::take(&mut self.is_idle_awaited) {
+        } else if self.is_closed
+            && !self.intake.is_claiming()
+            && std::mem::take(&mut self.is_idle_awaited)
+        {
             self.effects.push_back(Effect::Idle);
         }
     }
@@ -423,7 +444,11 @@ impl Machine for Host {
     fn handle(&mut self, now: Instant, input: Input) {
         self.now = now;
         match input {
-            Input::Call { caller, job } => self.call(caller, job),
+            Input::Call { caller, job, is_of_handler } => self.call(caller, job, is_of_handler),
+            Input::HandlerLeft(caller) => {
+                self.handlers.remove(&caller);
+                self.close_unless_needed();
+            }
             Input::Frame(from, frame) => self.receive(from, frame),
             Input::LinkLost(node) => self.unlink(&node),
             Input::Tidings(tidings) => self.tidings(tidings),
@@ -444,12 +469,8 @@ impl Machine for Host {
             }
             Input::CancelAll => self.cancel_all(),
             Input::Close => {
-                (self.is_closed, self.is_idle_awaited) = (true, true);
-                self.suspects.clear();
-                self.with_each(
-                    |it| matches!(it.phase, Phase::Queued(_) | Phase::Suspect),
-                    Self::leave_seat,
-                );
+                (self.is_draining, self.is_idle_awaited) = (true, true);
+                self.close_unless_needed();
             }
         }
     }

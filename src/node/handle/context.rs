@@ -14,7 +14,7 @@ impl JobContext {
     /// other code that needs a [`Mesh`].
     ///
     /// To enqueue follow-up jobs, prefer [`enqueue`](Self::enqueue) and
-    /// [`enqueue_batch`](Self::enqueue_batch), which also work during shutdown and are part of the
+    /// [`enqueue_batch`](Self::enqueue_batch), which are part of the
     /// handler's transaction. Do not await another job's outcome in a handler: the waiting handler occupies a
     /// slot that the other job may need. Use [`Enqueue::after`](crate::Enqueue::after) instead. You can
     /// [call](Mesh::call) a durable actor, which needs no slot.

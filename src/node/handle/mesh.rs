@@ -31,6 +31,7 @@ use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
 use meshwork_actors::runtime::overseer::{Joining, Seeding, StopReason};
+use meshwork_actors::runtime::work::is_in_handler;
 use meshwork_actors::singletons::messages::CallSingleton;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::activity::ByName;
@@ -418,6 +419,9 @@ impl Mesh {
 
     /// Enqueues a job and returns its ticket. The job is in the store when this returns.
     ///
+    /// A draining node still accepts jobs from its handlers and singletons, but not from tasks that they
+    /// have spawned.
+    ///
     /// # Errors
     ///
     /// Returns [`EnqueueError`] if the job is rejected, the store fails or the node is stopping. If
@@ -439,6 +443,9 @@ impl Mesh {
         may_send()?;
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
+        }
+        if is_in_handler() {
+            return self.0.enqueuer.enqueue_of_handler(job).await;
         }
         self.0.enqueuer.enqueue(job).await
     }
@@ -535,6 +542,9 @@ impl Mesh {
         may_send()?;
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
+        }
+        if is_in_handler() {
+            return self.0.enqueuer.enqueue_batch_of_handler(batch).await;
         }
         self.0.wired.deque.send(batch).await.unwrap_or(Err(StoreError::Stopped.into()))
     }

@@ -214,7 +214,14 @@ impl End {
             // It comes with the claims.
             Step::Release => std::future::pending().boxed_local(),
             Step::AwaitHandlers => {
-                and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local())
+                let ended = and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local());
+                let [_, host] = it.await_idle.clone();
+                async move {
+                    let input = ended.await;
+                    // They may have called actors after the host was idle.
+                    host.send(AwaitIdle).await.map_or(Input::Failed(step), |()| input)
+                }
+                .boxed_local()
             }
             Step::CancelHandlers => and_singletons(ask_all(&it.cancel, || CancelAll).boxed_local()),
             #[cfg(target_os = "linux")]

@@ -25,13 +25,17 @@ use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
 impl Host {
     /// Takes the call of a caller on this node.
-    pub(super) fn call(&mut self, caller: u64, job: JobSpec) {
+    pub(super) fn call(&mut self, caller: u64, job: JobSpec, is_of_handler: bool) {
+        self.handlers.extend(is_of_handler.then_some((caller, false)));
         let is_new =
             u128::from(job.enqueued_ms.abs_diff(job.id.unix_ms())) < NEW_CALL_AGE.as_millis();
         let is_job =
             self.config.here.contains(&job.handler) && !self.accepts.contains(&job.handler);
-        let may_route = !self.is_closed && !is_job && self.config.known.contains_key(&job.handler);
-        let node = self.host_of(&job).filter(|_| may_route);
+        let is_welcome = is_of_handler || !self.is_draining;
+        let may_route = is_welcome && !is_job && self.config.known.contains_key(&job.handler);
+        // A closed host is the last resort.
+        let me = || (self.is_leased && self.hosts(&job)).then(|| self.owner.node.clone());
+        let node = self.host_of(&job).or_else(me).filter(|_| may_route);
         let call = self.admit((None, caller), node.as_ref().map(|_| job), 0, is_new);
         match call.zip(node) {
             Some((call, node)) if node == self.owner.node => self.deliver(call),
@@ -112,6 +116,13 @@ impl Host {
     }
 
     fn send_reply(&mut self, (node, number): (Option<NodeId>, u64), reply: Reply) {
+        let is_of_handler = node.is_none() && self.handlers.remove(&number).is_some();
+        if is_of_handler && !matches!(reply, Reply::Done(_)) {
+            self.handlers.insert(number, true);
+            if std::mem::take(&mut self.is_closed) {
+                self.intake.expect(self.now, Duration::ZERO);
+            }
+        }
         self.effects.push_back(match (node, reply) {
             (None, reply) => Effect::Reply(number, reply),
             (Some(node), Reply::Failed(_)) => {

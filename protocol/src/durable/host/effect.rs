@@ -27,7 +27,11 @@ pub enum Input {
         caller: u64,
         /// The job.
         job: JobSpec,
+        /// Whether the caller is a handler or a singleton, whose calls a draining node still serves.
+        is_of_handler: bool,
     },
+    /// Such a caller has stopped waiting. This follows each of their replies except [`Reply::Done`].
+    HandlerLeft(u64),
     /// Another node has sent a frame.
     Frame(NodeId, Frame),
     /// Frames to or from this node may have been lost.

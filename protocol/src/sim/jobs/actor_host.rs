@@ -78,7 +78,8 @@ impl Jobs {
             ToActors::Call(job) => {
                 it.last_caller += 1;
                 it.callers.insert(it.last_caller, (*job).clone());
-                it.host.handle(now, Input::Call { caller: it.last_caller, job: *job });
+                let call = Input::Call { caller: it.last_caller, job: *job, is_of_handler: false };
+                it.host.handle(now, call);
             }
             ToActors::Input(input) => {
                 if matches!(&*input, Input::Response(response) if response.error().is_some()) {

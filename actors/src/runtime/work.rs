@@ -1,0 +1,15 @@
+//! Shows whether the current task runs a handler or a singleton, which a drain waits for.
+
+use std::sync::Arc;
+
+use meshwork_protocol::job::ClaimedJob;
+
+tokio::task_local! {
+    /// The attempt that is being polled, or `None` for a singleton.
+    pub static WORK: Option<Arc<ClaimedJob>>;
+}
+
+/// Returns `true` inside a handler or a singleton.
+pub fn is_in_handler() -> bool {
+    WORK.try_with(|_| ()).is_ok()
+}
