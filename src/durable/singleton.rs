@@ -1,11 +1,14 @@
 //! The typed messages of singletons, and their JSON form.
 
-use actix::{Actor, Addr, Context, Handler, Message};
-use futures_util::future::LocalBoxFuture;
+use actix::dev::Envelope;
+use actix::{Actor, Context, Handler, Message};
+use futures_util::FutureExt as _;
+use meshwork_actors::singletons::instance::Letter;
 use meshwork_protocol::durable::singleton::limits::MESSAGE_BYTES_MAX;
 use meshwork_protocol::durable::singleton::wire::Reply;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 
 /// An actix message that any node can send to a [`Singleton`](crate::Singleton).
 ///
@@ -45,18 +48,17 @@ pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T, String> {
         .map_err(|error| format!("{error}; both nodes must agree on its type"))
 }
 
-/// Passes a message to the actor, and returns its reply.
-pub(crate) fn forward<A, M>(actor: Addr<A>, json: String) -> LocalBoxFuture<'static, Reply>
+/// Decodes a message for the actor.
+pub(crate) fn forward<A, M>(json: &str) -> Result<Letter<A>, String>
 where
     A: Actor<Context = Context<A>> + Handler<M>,
     M: SingletonMessage,
 {
-    Box::pin(async move {
-        let message: M = match decode(&json) {
-            Ok(message) => message,
-            Err(reason) => return Reply::InvalidMessage(reason),
-        };
-        let Ok(reply) = actor.send(message).await else { return Reply::Interrupted };
+    let (sender, receiver) = oneshot::channel::<M::Result>();
+    let envelope = Envelope::<A>::new(decode::<M>(json)?, Some(sender));
+    let reply = async move {
+        let Ok(reply) = receiver.await else { return Reply::Interrupted };
         encode(&reply).map_or_else(Reply::InvalidReply, Reply::Handled)
-    })
+    };
+    Ok((envelope, reply.boxed_local()))
 }

@@ -253,6 +253,25 @@ async fn drain_awaits_the_flush_until_its_deadline_and_calls_follow_the_move() {
 }
 
 #[actix::test]
+async fn queued_calls_go_to_the_successor() {
+    let (stuck, healthy) = (Log::default(), Log::default());
+    stuck.add("stuck");
+    let [a, b] = pair(&stuck, node("b", &healthy)).await;
+    let drain = async {
+        // The second of these arrives after the other calls.
+        for _ in 0..2 {
+            let reply = b.call_singleton("feed", Echo(1_u8)).await;
+            assert!(matches!(reply, Err(SingletonError::InvalidMessage(_))), "{reply:?}");
+        }
+        a.shutdown(HOUR).await;
+    };
+    let (replies, ()) = tokio::join!(join_all((0..20).map(|_| echo(&b, ""))), drain);
+    assert!(replies.iter().all(|it| it.as_deref() == Ok("b")), "{replies:?}");
+    assert_eq!((stuck.count("handle"), healthy.count("handle")), (0, 20));
+    b.shutdown(HOUR).await;
+}
+
+#[actix::test]
 async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
     let (broken, healthy) = (Log::default(), Log::default());
     broken.add("panic in started");

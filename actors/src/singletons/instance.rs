@@ -2,30 +2,63 @@
 //!
 //! A panic during the unwinding of another aborts the process. Polling the actor, its `stopping` and
 //! `stopped`, and its destructor therefore each run under a guard of their own.
+//!
+//! Calls wait in an inbox, because actix's mailbox does not show which messages were never handled.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{self, Poll, Waker};
 
-use actix::dev::ContextFut;
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
+use actix::dev::{ContextFut, Envelope, EnvelopeProxy};
+use actix::{Actor, ActorContext, ActorFuture, AsyncContext, Context};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, pending, ready};
 use meshwork_protocol::durable::singleton::wire::{Reply, Request};
+use tokio::sync::oneshot;
 
 use crate::runtime::guard::{Guarded, drop_guarded, guarded};
 
-/// Decodes a message, sends it to the actor, and encodes the reply.
-pub type Forward<A> = fn(Addr<A>, String) -> LocalBoxFuture<'static, Reply>;
+/// A decoded message, and its encoded reply once the actor has handled it.
+pub type Letter<A> = (Envelope<A>, LocalBoxFuture<'static, Reply>);
+
+/// Decodes a message, or returns the reason why it is invalid.
+pub type Forward<A> = fn(&str) -> Result<Letter<A>, String>;
+
+/// The calls that the actor has not seen, each with a channel to report that it has. The host bounds them.
+type Inbox<A> = Rc<RefCell<VecDeque<(Envelope<A>, oneshot::Sender<()>)>>>;
+
+/// Passes calls to the actor whenever it is polled and takes messages.
+struct Delivery<A: Actor>(Inbox<A>);
+
+impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Delivery<A> {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        actor: &mut A,
+        ctx: &mut Context<A>,
+        _: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        while !ctx.waiting() {
+            let Some((mut envelope, delivered)) = self.0.borrow_mut().pop_front() else { break };
+            _ = delivered.send(());
+            EnvelopeProxy::handle(&mut envelope, actor, ctx);
+        }
+        Poll::Pending
+    }
+}
 
 /// An actor of any type. No method panics, and neither does dropping it.
 pub trait Instance {
     /// Runs the actor until it has stopped, or returns the text of its panic.
     fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Result<(), String>>;
 
-    /// Makes the next poll call the actor's `stopping`.
+    /// Makes the next poll call the actor's `stopping`, and returns the queued calls to their senders.
     fn stop(&mut self);
 
-    /// Sends the actor a message.
+    /// Queues a message. This wakes no task, so poll the actor afterwards.
     fn call(&self, request: Request) -> LocalBoxFuture<'static, Reply>;
 }
 
@@ -34,14 +67,15 @@ pub fn instance<A: Actor<Context = Context<A>>>(
     actor: A,
     messages: BTreeMap<&'static str, Forward<A>>,
 ) -> Box<dyn Instance> {
-    let life = Context::new().into_future(actor);
-    Box::new(Typed { address: life.address(), life: Some(life), messages })
+    let (mut ctx, inbox) = (Context::<A>::new(), Inbox::<A>::default());
+    ctx.spawn(Delivery(inbox.clone()));
+    Box::new(Typed { life: Some(ctx.into_future(actor)), inbox, messages })
 }
 
 struct Typed<A: Actor<Context = Context<A>>> {
     /// Taken only by the destructor.
     life: Option<ContextFut<A, Context<A>>>,
-    address: Addr<A>,
+    inbox: Inbox<A>,
     messages: BTreeMap<&'static str, Forward<A>>,
 }
 
@@ -52,6 +86,7 @@ impl<A: Actor<Context = Context<A>>> Instance for Typed<A> {
     }
 
     fn stop(&mut self) {
+        RefCell::take(&self.inbox).into_iter().for_each(drop_guarded);
         if let Some(life) = &mut self.life {
             life.ctx().stop();
         }
@@ -61,13 +96,26 @@ impl<A: Actor<Context = Context<A>>> Instance for Typed<A> {
         let Some(forward) = self.messages.get(request.message.as_str()) else {
             return ready(Reply::UnknownMessage).boxed_local();
         };
-        let reply = Guarded::new(forward(self.address.clone(), request.json));
-        reply.map(|reply| reply.unwrap_or(Reply::Interrupted)).boxed_local()
+        let (envelope, reply) = match guarded(|| forward(&request.json)) {
+            Ok(Ok(letter)) => letter,
+            Ok(Err(reason)) | Err(reason) => {
+                return ready(Reply::InvalidMessage(reason)).boxed_local();
+            }
+        };
+        let ((delivered, delivery), reply) = (oneshot::channel(), Guarded::new(reply));
+        self.inbox.borrow_mut().push_back((envelope, delivered));
+        Box::pin(async move {
+            match delivery.await {
+                Ok(()) => reply.await.unwrap_or(Reply::Interrupted),
+                Err(_) => Reply::NotHere,
+            }
+        })
     }
 }
 
 impl<A: Actor<Context = Context<A>>> Drop for Typed<A> {
     fn drop(&mut self) {
+        RefCell::take(&self.inbox).into_iter().for_each(drop_guarded);
         let Some(mut life) = self.life.take() else { return };
         if life.alive() {
             // If `stopping` asks to continue, this keeps messages and timers from running.
