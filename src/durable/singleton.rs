@@ -6,13 +6,15 @@ use futures_util::FutureExt as _;
 use meshwork_actors::singletons::instance::Letter;
 use meshwork_protocol::durable::singleton::limits::MESSAGE_BYTES_MAX;
 use meshwork_protocol::durable::singleton::wire::Reply;
+use meshwork_protocol::flow::json::check_options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 /// An actix message that any node can send to a [`Singleton`](crate::Singleton).
 ///
-/// The message and its reply travel as JSON, of at most 1 MiB each.
+/// The message and its reply travel as JSON, of at most 1 MiB each. A value that JSON would change, such
+/// as `Some(f64::NAN)`, is an error.
 ///
 /// # Examples
 ///
@@ -32,8 +34,9 @@ pub trait SingletonMessage:
     const NAME: &'static str;
 }
 
-pub(crate) fn encode(value: &impl Serialize) -> Result<String, String> {
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<String, String> {
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
+    check_options(value, &json).map_err(|error| error.to_string())?;
     match json.len() {
         ..=MESSAGE_BYTES_MAX => Ok(json),
         bytes => Err(format!(
@@ -61,4 +64,17 @@ where
         encode(&reply).map_or_else(Reply::InvalidReply, Reply::Handled)
     };
     Ok((envelope, reply.boxed_local()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::encode;
+
+    #[test]
+    fn value_that_json_would_change_is_refused() {
+        for json in [encode(&Some(f64::NAN)), encode(&Some(())), encode(&[Some(None::<u8>)])] {
+            assert!(json.is_err(), "{json:?}");
+        }
+        assert_eq!(encode(&[Some(1_u8), None]).as_deref(), Ok("[1,null]"));
+    }
 }
