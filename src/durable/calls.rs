@@ -10,6 +10,7 @@ use meshwork_protocol::durable::{Decoded, address};
 use meshwork_protocol::flow::json::check_options;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::mesh_limits::LimitTarget;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -31,6 +32,14 @@ pub enum CallError {
     /// The job has finished without success. A message has then left its actor unchanged.
     #[error(transparent)]
     Failed(#[from] JobFailed),
+    /// The calling job and others hold all places of this mesh-wide limit, and each awaits a message that
+    /// needs one. The message is cancelled, and has left its actor unchanged.
+    #[error(
+        "the call was cancelled to end a deadlock: all places under the concurrency limit of {0} are \
+         held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \
+         their handler instead, or send the message as a child with JobContext::start_children"
+    )]
+    Deadlock(LimitTarget),
 }
 
 /// The reason why [`Mesh::actor_state`](crate::Mesh::actor_state) has no answer.

@@ -37,19 +37,12 @@ impl Enqueuer {
         self.deque.send(job).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Offers a job to the host of actors, if it is addressed like a message.
+    /// Offers a message to the host of actors. See [`CallActor`] for `handler`.
     pub(crate) async fn call(
         &self,
-        job: Option<&UntypedEnqueue>,
+        job: &UntypedEnqueue,
         handler: Option<oneshot::Receiver<()>>,
     ) -> Reply {
-        let is_message = |it: &&UntypedEnqueue| {
-            it.pinned
-                && it.key.is_some()
-                && it.key == it.terms.serial
-                && it.checked_debounce().is_ok()
-        };
-        let Some(job) = job.filter(is_message) else { return Reply::Declined };
         let (caller, reply) = oneshot::channel();
         match self.host.try_send(CallActor(job.clone(), caller, handler)) {
             Ok(()) => {}

@@ -4,9 +4,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
-use meshwork_actors::runtime::work::is_in_handler;
+use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
+use meshwork_actors::runtime::work::{current_job, is_in_handler};
 use meshwork_protocol::durable::Reply;
+use meshwork_protocol::durable::limits::DEADLOCK_CHECK_EVERY;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::Recorded;
 use tokio::sync::oneshot;
@@ -17,6 +18,7 @@ use super::lifecycle::registrations::{Group, Registration};
 use crate::durable::actor::{DurableActor, Handles};
 use crate::durable::calls::{CallError, StateError, may_await, state};
 use crate::durable::codec::CodecOf;
+use crate::durable::deadlock::DeadlockWatch;
 use crate::durable::message::MessageRunner;
 use crate::handler::DataType;
 use crate::handler::chunk::{ChunkHandler, ChunkRunner};
@@ -116,6 +118,10 @@ impl MeshBuilder {
     }
 }
 
+fn is_message(job: &UntypedEnqueue) -> bool {
+    job.pinned && job.key.is_some() && job.key == job.terms.serial && job.checked_debounce().is_ok()
+}
+
 impl Mesh {
     /// Sends a [message](DurableActor::message) or enqueues any other job, and waits for its result.
     ///
@@ -151,8 +157,12 @@ impl Mesh {
     #[doc(alias = "ask")]
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
+        let Some(message) = job.request().filter(|it| is_message(it)) else {
+            let ticket = self.enqueue(job).await?;
+            return Ok(self.outcome(&ticket).await?.into_result()?);
+        };
         let (_waiting, handler) = is_in_handler().then(oneshot::channel::<()>).unzip();
-        let ticket = match self.enqueuer().call(job.request(), handler).await {
+        let ticket = match self.enqueuer().call(message, handler).await {
             Reply::Done(result) => {
                 return Ok(Outcome::try_from(Recorded::Succeeded(result))?.into_result()?);
             }
@@ -160,7 +170,31 @@ impl Mesh {
             Reply::Declined => self.enqueue(job).await?,
             Reply::Failed(error) => return Err(EnqueueError::Store(error).into()),
         };
-        Ok(self.outcome(&ticket).await?.into_result()?)
+        Box::pin(self.await_message(&ticket)).await
+    }
+
+    /// Awaits the reply to a stored message, unless the calling job is deadlocked with it.
+    async fn await_message<J: Job>(&self, ticket: &Ticket<J>) -> Result<J::Output, CallError> {
+        let Some(caller) = current_job() else {
+            return Ok(self.outcome(ticket).await?.into_result()?);
+        };
+        let mut watch = DeadlockWatch::new(self.store().clone(), &caller, ticket.id());
+        let mut deadlock = None;
+        loop {
+            // The jitter keeps the callers from writing their record at the same time.
+            let pause = DEADLOCK_CHECK_EVERY.mul_f64(0.5 + fastrand::f64());
+            if let Some(outcome) = self.outcome_within(ticket, pause).await? {
+                return match (outcome, deadlock) {
+                    (Outcome::Cancelled, Some(limit)) => Err(CallError::Deadlock(limit)),
+                    (outcome, _) => Ok(outcome.into_result()?),
+                };
+            }
+            if let Some(limit) = watch.check().await {
+                deadlock = Some(limit);
+                // The outcome shows whether this has worked.
+                _ = self.cancel(ticket).await;
+            }
+        }
     }
 
     /// Reads the committed state of a durable actor from the store, or `None` if it has none.

@@ -413,3 +413,43 @@ async fn jobs_and_singletons_call_and_enqueue_while_their_node_drains() {
     }))
     .await;
 }
+
+#[actix::test]
+async fn a_call_fails_only_if_callers_hold_all_places_that_it_needs() {
+    async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
+        shop.log.add("export");
+        drop(shop.gate.acquire().await);
+        if !it.calls {
+            // The other job checks for a deadlock meanwhile.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        } else if let Err(error) = cx.mesh()?.call(to("k", &Pay::Now)).await {
+            assert!(matches!(error, CallError::Deadlock(_)), "{error}");
+            shop.log.add("deadlock");
+        }
+        Ok(())
+    }
+    let cases = [
+        (LimitTarget::tenant("*"), true, true),
+        (LimitTarget::queue("default"), true, true),
+        (LimitTarget::tenant("*"), false, false),
+        (LimitTarget::handler("*"), true, false),
+    ];
+    join_all(cases.map(async |(target, both_call, is_deadlock)| {
+        let shop = Shop::new();
+        let node = |name: &str| shop.builder(name).slots(1).job(caller).actor::<Till, Pay>();
+        let a = node("a").start().await.unwrap();
+        let b = node("b").seed(a.gossip_addr().to_string()).start().await.unwrap();
+        a.set_limit(target.clone(), Limit::new().concurrency(2)).await.unwrap();
+        let jobs = [(&a, true), (&b, both_call)]
+            .map(|(node, calls)| node.call(Enqueue::new(&Export { calls })));
+        let (ends, ()) = tokio::join!(join_all(jobs), async {
+            eventually("both run", async || shop.log.count("export") == 2).await;
+            shop.gate.close();
+        });
+        let failed = shop.log.count("deadlock") as u64;
+        assert_eq!((ends, failed > 0), (vec![Ok(()); 2], is_deadlock), "{target}");
+        let cents = a.call(to("k", &Pay::Now)).await.unwrap().cents;
+        assert_eq!(cents + failed, 2 + u64::from(both_call), "{target}");
+    }))
+    .await;
+}

@@ -9,6 +9,11 @@ tokio::task_local! {
     pub static WORK: Option<Arc<ClaimedJob>>;
 }
 
+/// Returns the attempt whose handler is being polled.
+pub fn current_job() -> Option<Arc<ClaimedJob>> {
+    WORK.try_with(Clone::clone).ok().flatten()
+}
+
 /// Returns `true` inside a handler or a singleton.
 pub fn is_in_handler() -> bool {
     WORK.try_with(|_| ()).is_ok()

@@ -93,3 +93,9 @@ pub const CRASHED_TIMER_DELAY: Duration = Duration::from_secs(30);
 
 /// The longest such delay, after which a repaired timer continues without an operator.
 pub const CRASHED_TIMER_DELAY_MAX: Duration = Duration::from_secs(86_400);
+
+/// How often, on average, a job that awaits a stored message checks for a deadlock. Most calls end earlier.
+pub const DEADLOCK_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The maximum number of calls that are recorded as waiting for one limit. Each check reads all their jobs.
+pub const WAITING_CALLS_MAX: usize = 256;

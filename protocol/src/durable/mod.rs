@@ -7,6 +7,7 @@
 //! `docs/internals/actors.md` explains the design.
 
 mod cache;
+pub mod deadlock;
 mod decoded;
 mod fields;
 mod frame;

@@ -1,0 +1,100 @@
+//! Detects that all places of a mesh-wide limit are held by jobs whose calls to actors need such a place.
+//!
+//! Those jobs can be on several nodes, so each adds its call to a record of the limit in the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::WAITING_CALLS_MAX;
+use crate::id::{JobId, Tenant};
+use crate::job::{JobSpec, JobState};
+use crate::store::JobRow;
+use crate::store::mesh_limits::{LimitScope, LimitStatus, LimitTarget};
+use crate::store::turns::{State, StateKey};
+
+/// Returns each name whose concurrency limit applies to both jobs and may be reached, with that limit.
+pub fn shared_limits(
+    limits: &[LimitStatus],
+    caller: &JobSpec,
+    message: &JobSpec,
+) -> Vec<(LimitTarget, u32)> {
+    let shared = |scope: LimitScope| {
+        let name = scope.of(caller).filter(|name| Some(*name) == scope.of(message))?;
+        let rules = limits.iter().filter(|it| it.target.scope == scope && it.target.matches(name));
+        let rule = rules.max_by_key(|it| it.target.prefix().map_or(usize::MAX, str::len))?;
+        let places = rule.limit.concurrency.filter(|places| rule.in_use >= u64::from(*places))?;
+        Some((LimitTarget::new(scope, name), places))
+    };
+    LimitScope::ALL.into_iter().filter_map(shared).collect()
+}
+
+/// An attempt that awaits a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WaitingCall {
+    /// The job that calls.
+    pub caller: JobId,
+    /// The number of its attempt.
+    pub attempt: u32,
+    /// The message.
+    pub message: JobId,
+}
+
+/// The calls that wait for one name's limit, while their callers hold a place of it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct WaitingCalls {
+    calls: BTreeSet<WaitingCall>,
+}
+
+impl WaitingCalls {
+    /// Returns the key of the record, which is no actor's address.
+    pub fn key(name: &LimitTarget) -> StateKey {
+        StateKey { tenant: Tenant::default_tenant(), key: format!("/callers/{name}").into() }
+    }
+
+    /// Decodes the record. A damaged one counts as empty, and its callers add themselves again.
+    pub fn decode(state: &State) -> Self {
+        state.record.as_deref().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+    }
+
+    /// Returns the record, unless it is empty.
+    pub fn encode(&self) -> Option<Arc<str>> {
+        (!self.calls.is_empty()).then(|| serde_json::json!(self).to_string().into())
+    }
+
+    /// Adds a call, unless its attempt has one already.
+    pub fn add(&mut self, call: WaitingCall) {
+        let is_new =
+            self.calls.iter().all(|it| (it.caller, it.attempt) != (call.caller, call.attempt));
+        if is_new && self.calls.len() < WAITING_CALLS_MAX {
+            self.calls.insert(call);
+        }
+    }
+
+    /// Removes a call.
+    pub fn remove(&mut self, call: &WaitingCall) {
+        self.calls.remove(call);
+    }
+
+    /// Returns the jobs whose rows [`confirm`](Self::confirm) needs.
+    pub fn jobs(&self) -> Vec<JobId> {
+        self.calls.iter().flat_map(|it| [it.caller, it.message]).collect()
+    }
+
+    /// Keeps the calls whose attempt still runs, and whose message still needs a place.
+    pub fn confirm(&mut self, rows: &[JobRow]) {
+        use JobState::{Failed, Queued, Running, Scheduled};
+
+        let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
+        self.calls.retain(|it| {
+            jobs.get(&it.caller) == Some(&(Running, it.attempt))
+                && matches!(jobs.get(&it.message), Some((Scheduled | Queued | Failed, _)))
+        });
+    }
+
+    /// Returns `true` if the confirmed callers hold all `places`, and `call` is of one of them.
+    pub fn is_deadlock(&self, call: &WaitingCall, places: u32) -> bool {
+        self.calls.len() >= places as usize && self.calls.contains(call)
+    }
+}

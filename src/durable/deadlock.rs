@@ -1,0 +1,85 @@
+//! Checks a job's call to an actor for a [deadlock](meshwork_protocol::durable::deadlock).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, shared_limits};
+use meshwork_protocol::durable::limits::WAITING_CALLS_MAX;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
+use meshwork_protocol::store::mesh_limits::{LimitTarget, ListLimits};
+use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
+use meshwork_protocol::store::{Lookup, ReadJob, StoreResult};
+
+/// A call whose caller waits. Dropping it removes the call from the store's records.
+pub(crate) struct DeadlockWatch {
+    store: StoreHandle,
+    caller: Arc<JobSpec>,
+    call: WaitingCall,
+    recorded: BTreeSet<LimitTarget>,
+}
+
+impl DeadlockWatch {
+    pub(crate) fn new(store: StoreHandle, caller: &ClaimedJob, message: JobId) -> Self {
+        let call = WaitingCall { caller: caller.spec.id, attempt: caller.attempt, message };
+        Self { store, caller: caller.spec.clone(), call, recorded: BTreeSet::new() }
+    }
+
+    /// Returns the limit under which the call is deadlocked. If the store fails, the next check finds it.
+    pub(crate) async fn check(&mut self) -> Option<LimitTarget> {
+        let message = self.store.call(ReadJob { job: self.call.message }).await.ok()??;
+        if message.summary.state == JobState::Running {
+            return None;
+        }
+        let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
+        for (name, places) in shared_limits(&limits, &self.caller, &message.spec) {
+            self.recorded.insert(name.clone());
+            let (calls, _) = record(&self.store, &name, self.call, true).await.ok()?;
+            if calls.is_deadlock(&self.call, places) {
+                return Some(name);
+            }
+        }
+        None
+    }
+}
+
+impl Drop for DeadlockWatch {
+    fn drop(&mut self) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        for name in std::mem::take(&mut self.recorded) {
+            let (store, call) = (self.store.clone(), self.call);
+            runtime.spawn(async move {
+                for _ in 0..WAITING_CALLS_MAX {
+                    let Ok((_, false)) = record(&store, &name, call, false).await else { break };
+                }
+            });
+        }
+    }
+}
+
+/// Adds or removes a call. Returns the calls that still wait, and `false` if another write came first.
+async fn record(
+    store: &StoreHandle,
+    name: &LimitTarget,
+    call: WaitingCall,
+    is_waiting: bool,
+) -> StoreResult<(WaitingCalls, bool)> {
+    let key = WaitingCalls::key(name);
+    let (old, _) = store.call(ReadTurn::state(key.clone())).await?;
+    let mut calls = WaitingCalls::decode(&old);
+    if is_waiting {
+        calls.add(call);
+    } else {
+        calls.remove(&call);
+    }
+    let rows = store.call(Lookup { jobs: calls.jobs() }).await?;
+    calls.confirm(&rows);
+    let new = old.with(calls.encode(), fastrand::i64(..));
+    if new == old {
+        return Ok((calls, true));
+    }
+    let change = Some((key, old.version, new));
+    let committed = store.call(CommitTurn { change, ..CommitTurn::default() }).await?;
+    Ok((calls, committed != Committed::Conflict))
+}
