@@ -170,6 +170,7 @@ impl Mesh {
             Reply::Declined => self.enqueue(job).await?,
             Reply::Failed(error) => return Err(EnqueueError::Store(error).into()),
         };
+        _ = self.stored_calls().send(ticket.id());
         Box::pin(self.await_message(&ticket)).await
     }
 

@@ -18,12 +18,14 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
-use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
 use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
 };
+use tokio::sync::oneshot;
 
 use crate::client::Client;
 use crate::handler::steps::store::{StepStore, UnderTest};
@@ -205,6 +207,9 @@ impl TestMesh {
     ///
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
+    /// When a job [calls](Mesh::call) a durable actor, all due messages run beside it. If a message of
+    /// that actor fails, the clock advances over its backoff.
+    ///
     /// # Panics
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
     pub async fn drain(&self) -> Drained {
@@ -215,7 +220,7 @@ impl TestMesh {
             let Some(job) = self.ask(claim).await.pop() else { return drained };
             let ends = match self.runners.host.types.contains_key(&job.spec.handler) {
                 true => self.run_actors(job, left).await,
-                false => Vec::from_iter(self.run(job, &mut drained).await),
+                false => Box::pin(self.run_with_calls(job, &mut drained)).await,
             };
             left = left.saturating_sub(ends.len().max(1));
             ends.into_iter().for_each(|end| drained.add(end));
@@ -223,6 +228,70 @@ impl TestMesh {
         panic!(
             "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
         );
+    }
+
+    /// Runs a job, and the messages that it calls. Returns the end of each attempt.
+    async fn run_with_calls(&self, job: ClaimedJob, drained: &mut Drained) -> Vec<Disposition> {
+        let mut calls = self.mesh.stored_calls().subscribe();
+        let (running, mut ended) = oneshot::channel::<()>();
+        let run = async {
+            let end = self.run(job, drained).await;
+            drop(running);
+            end
+        };
+        let serve = async {
+            let mut ends = Vec::new();
+            loop {
+                let call = tokio::select! {
+                    biased;
+                    _ = &mut ended => return ends,
+                    call = calls.recv() => call,
+                };
+                // Missed calls are due, so they run with the next one.
+                if let Ok(message) = call {
+                    self.answer(message, &mut ends).await;
+                }
+            }
+        };
+        let (end, mut ends) = tokio::join!(run, serve);
+        ends.extend(end);
+        ends
+    }
+
+    /// Runs the due messages, and the retries that `message` waits for.
+    async fn answer(&self, message: JobId, ends: &mut Vec<Disposition>) {
+        let Runners { set, host, .. } = &self.runners;
+        let handlers = set.names().filter(|it| !host.types.contains_key(*it)).cloned().collect();
+        let except = Arc::new(AtLimit { handlers, ..AtLimit::default() });
+        while ends.len() < DRAIN_ATTEMPTS_MAX {
+            let claim =
+                ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: except.clone() };
+            if let Some(job) = self.ask(claim).await.pop() {
+                ends.extend(self.run_actors(job, DRAIN_ATTEMPTS_MAX).await);
+            } else if let Some(backoff) = self.backoff_before(message).await {
+                self.advance(backoff);
+            } else {
+                return;
+            }
+        }
+        panic!("messages are still due after {DRAIN_ATTEMPTS_MAX} attempts: does one send itself?");
+    }
+
+    /// Returns the rest of the backoff that holds up an unfinished message.
+    async fn backoff_before(&self, message: JobId) -> Option<Duration> {
+        let JobSummary { state, tenant, key, .. } =
+            self.ask(ReadJob { job: message }).await?.summary;
+        if state.is_final() {
+            return None;
+        }
+        let filter = JobFilter {
+            states: vec![JobState::Failed],
+            tenant: Some(tenant),
+            key: key.as_deref().map(str::to_owned),
+            ..JobFilter::default()
+        };
+        let page = self.ask(ListJobs { filter, before: None, max: 1 }).await;
+        page.jobs.first()?.due_in.filter(|it| it.as_millis() > 0)
     }
 
     async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {

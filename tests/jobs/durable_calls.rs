@@ -453,3 +453,14 @@ async fn a_call_fails_only_if_callers_hold_all_places_that_it_needs() {
     }))
     .await;
 }
+
+#[actix::test]
+async fn a_test_mesh_answers_the_calls_of_a_job() {
+    let shop = Shop::new();
+    shop.gate.close();
+    let node = Mesh::builder("test").data(shop).job(pay_after_gate).actor::<Till, Pay>();
+    let test = meshwork::testing::TestMesh::start(node).await.unwrap();
+    test.mesh().enqueue(Enqueue::new(&Export { calls: true })).await.unwrap();
+    let drained = tokio::time::timeout(HOUR / 60, test.drain()).await.unwrap();
+    assert_eq!((drained.succeeded, drained.retried.len()), (7, 1), "{drained:?}");
+}

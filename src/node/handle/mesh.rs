@@ -50,7 +50,7 @@ use meshwork_protocol::survey::JobScope;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::keyring::Keyring;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use crate::handler::effects::may_send;
 use crate::handler::enqueuer::Enqueuer;
@@ -121,6 +121,7 @@ struct Inner {
     #[cfg(feature = "web")]
     history: Arc<Recorder>,
     enqueuer: Enqueuer,
+    stored_calls: broadcast::Sender<JobId>,
     seeds: usize,
     /// Weak, for a value may hold this handle.
     late: Weak<LateData>,
@@ -272,6 +273,7 @@ impl Mesh {
             #[cfg(feature = "web")]
             history,
             enqueuer,
+            stored_calls: broadcast::Sender::new(EVENTS_WAITING),
             seeds,
             late: started.late,
             started: Clock.now(),
@@ -345,6 +347,11 @@ impl Mesh {
 
     pub(crate) fn enqueuer(&self) -> &Enqueuer {
         &self.0.enqueuer
+    }
+
+    /// Announces the stored messages that callers await, so that a `TestMesh` can run them.
+    pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
+        &self.0.stored_calls
     }
 
     pub(crate) fn admin(&self) -> Admin<'_> {
