@@ -28,6 +28,27 @@ struct Turns {
     sharing: Sharing,
     /// The latest followers of chunks that have failed, of which the store knows nothing.
     failed: Mutex<VecDeque<JobId>>,
+    isolation: Mutex<Isolation>,
+}
+
+/// The latest keys that were running in a crash, each with the number of jobs that still run alone.
+///
+/// The store suspects only the leader, but any job of its chunk may be the cause.
+#[derive(Default)]
+struct Isolation(VecDeque<(StateKey, usize)>);
+
+impl Isolation {
+    /// Counts the start of a leader, and returns `true` if it must have no followers.
+    fn isolates(&mut self, key: &StateKey, is_suspect: bool, max_jobs: usize) -> bool {
+        let at = self.0.iter().position(|(it, _)| it == key);
+        let left = at.and_then(|at| self.0.remove(at)).map_or(0, |(_, left)| left);
+        let left = if is_suspect { max_jobs } else { left };
+        if left > 1 {
+            self.0.push_front((key.clone(), left - 1));
+            self.0.truncate(CHUNK_JOBS_MAX);
+        }
+        left > 0
+    }
 }
 
 /// Returns `handlers`, with each batch handler of `rules` as the leader of turns.
@@ -38,7 +59,8 @@ pub(crate) fn lead(
     sharing: Sharing,
 ) -> Arc<Handlers> {
     let mut all = Handlers::clone(&handlers);
-    let turns = Arc::new(Turns { handlers, hooks, sharing, failed: Mutex::default() });
+    let (failed, isolation) = Default::default();
+    let turns = Arc::new(Turns { handlers, hooks, sharing, failed, isolation });
     for (name, rule) in rules {
         let policy = turns.handlers[name].retry_policy();
         all.insert(name.clone(), Arc::new(Leader { turns: turns.clone(), rule: *rule, policy }));
@@ -118,8 +140,9 @@ impl Turns {
     ) -> AttemptEnd {
         let own = &leader.job.spec;
         let failed = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_failed =
-            leader.job.attempt > 1 || leader.job.is_suspect || failed().contains(&own.id);
+        let isolation = || self.isolation.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_suspect = isolation().isolates(&key, leader.job.is_suspect, rule.max_jobs);
+        let has_failed = leader.job.attempt > 1 || is_suspect || failed().contains(&own.id);
         // A job that has failed would otherwise repeat its followers with each retry.
         let max = if has_failed || own.terms.at_most_once { 0 } else { rule.max_jobs - 1 };
         let (_, next) =
@@ -163,5 +186,26 @@ impl Turns {
         };
         followers.retain(|(job, ..)| !skipped.contains(&job.spec.id));
         AttemptEnd::Led { result, followers }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshwork_protocol::id::Tenant;
+
+    use super::*;
+
+    #[test]
+    fn every_job_of_a_crashed_chunk_runs_alone_and_no_other() {
+        let [crashed, other] =
+            ["a", "b"].map(|key| StateKey { tenant: Tenant::default_tenant(), key: key.into() });
+        for max_jobs in [1, 2, 10] {
+            let mut isolation = Isolation::default();
+            for nth in 0..12 {
+                assert_eq!(isolation.isolates(&crashed, nth == 0, max_jobs), nth < max_jobs);
+                assert!(!isolation.isolates(&other, false, max_jobs));
+            }
+            assert!(isolation.0.is_empty());
+        }
     }
 }
