@@ -127,7 +127,8 @@ impl Turns {
     /// A follower does not pass the dispatcher, which counts the jobs under a node's rates.
     fn is_unmetered(&self, job: &JobSpec) -> bool {
         let of_handler = self.sharing.handlers.get(&job.handler);
-        of_handler.is_none() && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
+        of_handler.is_none_or(|it| it.rate.is_none())
+            && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
     }
 
     /// Commits the jobs before the first one that fails. The others run again, so the key stays in order.
@@ -143,8 +144,10 @@ impl Turns {
         let isolation = || self.isolation.lock().unwrap_or_else(PoisonError::into_inner);
         let is_suspect = isolation().isolates(&key, leader.job.is_suspect, rule.max_jobs);
         let has_failed = leader.job.attempt > 1 || is_suspect || failed().contains(&own.id);
+        let concurrency = self.sharing.handlers.get(&own.handler).and_then(|it| it.concurrency);
+        let size = concurrency.map_or(rule.max_jobs, |it| rule.max_jobs.min(it as usize));
         // A job that has failed would otherwise repeat its followers with each retry.
-        let max = if has_failed || own.terms.at_most_once { 0 } else { rule.max_jobs - 1 };
+        let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
         let (_, next) =
             store.call(ReadTurn { max, ..ReadTurn::state(key) }).await.unwrap_or_default();
         let may_join = |job: &Arc<JobSpec>| {

@@ -184,3 +184,12 @@ async fn a_job_expires_only_while_its_chunk_has_no_slot() {
     assert_eq!(run(&mesh, &[word("a").expires_in(HOUR / 120)]).await, "a");
     assert_eq!(log.take(), ["cancel", "a"]);
 }
+
+#[actix::test]
+async fn the_concurrency_of_a_handler_limits_the_size_of_a_serial_chunk() {
+    for (concurrency, calls) in [(1, vec!["a"; 4]), (2, vec!["a a"; 2]), (100, vec!["a a a a"])] {
+        let (mesh, log) = start(JobOptions::new().concurrency(concurrency)).await;
+        run(&mesh, &["a"; 4].map(|it| word(it).serial("s"))).await;
+        assert_eq!(log.take(), calls);
+    }
+}
