@@ -101,6 +101,9 @@ impl MeshBuilder {
 
     /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message holds
     /// its actor until it succeeds or returns a permanent error.
+    ///
+    /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the longer backoff and the
+    /// timeout of 15 minutes that ordinary jobs get, so set both.
     pub fn actor_with<A: Handles<M>, M: Job>(mut self, options: JobOptions) -> Self {
         let (max_attempts, limits, needs) = (options.attempts(), options.limits(), Vec::new());
         let runner = Arc::new(MessageRunner::<A, M>(options, PhantomData));
