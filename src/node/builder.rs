@@ -368,7 +368,8 @@ impl MeshBuilder {
     ///
     /// These jobs get 5 attempts unless you set another limit in each job's
     /// [options](crate::Enqueue). The `max_attempts` option of the handler on the other nodes does
-    /// not apply, because the limit is fixed when a job is enqueued.
+    /// not apply, because the limit is fixed when a job is enqueued. It does apply to a flow's children
+    /// and compensations, and to the jobs that a durable actor sends.
     pub fn job_elsewhere<J: Job>(mut self) -> Self {
         self.program.handlers.elsewhere.insert(J::NAME.into());
         self

@@ -464,3 +464,49 @@ async fn a_test_mesh_answers_the_calls_of_a_job() {
     let drained = tokio::time::timeout(HOUR / 60, test.drain()).await.unwrap();
     assert_eq!((drained.succeeded, drained.retried.len()), (7, 1), "{drained:?}");
 }
+
+#[derive(Serialize, Deserialize)]
+struct Audit;
+
+impl Job for Audit {
+    const NAME: &'static str = "audit";
+    type Output = ();
+}
+
+impl Handles<Audit> for Till {
+    async fn handle(&mut self, _: Audit, cx: &mut DurableContext<Self>) -> Result<(), JobError> {
+        cx.send(to("sent", &Pay::Now))?;
+        cx.send(to("own", &Pay::Now).max_attempts(2))
+    }
+}
+
+#[actix::test]
+async fn sent_jobs_children_and_compensations_get_the_attempts_of_another_nodes_handler() {
+    async fn flow(_: Export, cx: JobContext) -> Result<(), JobError> {
+        cx.compensate("undo", to("undo", &Pay::Now)).await?;
+        let _children = cx.start_children("child", [to("child", &Pay::Now)]).await?;
+        Err(JobError::permanent("undo it"))
+    }
+    let check = async |store: Store| {
+        let shop = Shop { store, ..Shop::new() };
+        let b = shop.builder("b").actor_with::<Till, Pay>(JobOptions::new().max_attempts(9));
+        b.start().await.unwrap().shutdown(HOUR).await;
+        let a = shop.builder("a").job(flow).actor::<Till, Audit>().start().await.unwrap();
+        a.call(Till::message("k", &Audit)).await.unwrap();
+        a.enqueue(Enqueue::new(&Export { calls: false })).await.unwrap();
+        let filter = meshwork::JobFilter { handler: "pay".parse().ok(), ..Default::default() };
+        let list = async || a.jobs(filter.clone(), None, 9).await.unwrap().jobs;
+        eventually("all are stored", async || list().await.len() == 4).await;
+        for job in list().await {
+            let is_own = job.key.as_deref() == Some("till/own");
+            assert_eq!(job.max_attempts, if is_own { 2 } else { 9 }, "{job:?}");
+        }
+        a.shutdown(HOUR).await;
+    };
+    check(shared_store()).await;
+    #[cfg(feature = "sqlite")]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        check(Store::sqlite(folder.path().join("jobs.db"))).await;
+    }
+}

@@ -209,7 +209,10 @@ pub fn write_job(request: &UntypedEnqueue) -> Result<String, EnqueueError> {
 /// # Errors
 /// Returns an error if its arguments are not JSON.
 pub fn write_spec(job: &meshwork_protocol::job::JobSpec) -> Result<String, EnqueueError> {
-    write(&job.handler, &job.arguments, &job.into())
+    let mut options = EnqueueOptions::from(job);
+    options.queue.take_if(|_| job.terms.inherits.queue);
+    options.max_attempts.take_if(|_| job.terms.inherits.attempts);
+    write(&job.handler, &job.arguments, &options)
 }
 
 fn write(

@@ -182,7 +182,7 @@ fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
 fn compensation(row: &Row<'_>) -> rusqlite::Result<(i64, NewJob)> {
     let (origin, affinity, json): (NodeId, NodeId, String) = name(row, 1, serde_json::from_str)?;
     let request = infallible(JobJson::parse(json.as_bytes()).and_then(JobJson::into_request))?;
-    let spec = request.into_job(&origin, 0, &BTreeMap::new()).into();
+    let spec = request.into_detached_job(&origin, 0).into();
     Ok((row.get(0)?, NewJob { spec, affinity, claim: false, start: false }))
 }
 

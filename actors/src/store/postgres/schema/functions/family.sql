@@ -6,9 +6,10 @@
 CREATE OR REPLACE FUNCTION meshwork.add_jobs(me meshwork.caller, new_jobs json, arguments text[], related jsonb) RETURNS uuid[]
 LANGUAGE plpgsql AS $$
 DECLARE
-    it meshwork.insertion := meshwork.insert_jobs(me, 0, new_jobs, arguments, CASE
+    jobs json := CASE WHEN strpos(new_jobs::text, '"inherits":') > 0 THEN meshwork.with_defaults(new_jobs::jsonb) ELSE new_jobs END;
+    it meshwork.insertion := meshwork.insert_jobs(me, 0, jobs, arguments, CASE
         WHEN me.limit_scopes > 0 OR strpos(new_jobs::text, '"unique_key":') > 0
-        THEN meshwork.plan_insert(me, new_jobs, cardinality(arguments), related, NULL)
+        THEN meshwork.plan_insert(me, jobs, cardinality(arguments), related, NULL)
     END);
 BEGIN
     IF cardinality(arguments) = 1 THEN
@@ -148,6 +149,16 @@ BEGIN
         END IF;
         jobs := CASE WHEN it.is_done THEN array_remove(jobs, it.id) ELSE jobs END;
     END LOOP;
+    IF are_own AND jobs <> '{}' THEN
+        -- Most flows that succeed leave nothing to settle.
+        jobs := ARRAY(SELECT u.id FROM unnest(jobs) u(id) WHERE (
+            SELECT s.state = {SUCCEEDED} AND s.has_steps AND s.serial_key IS NULL AND (s.cancelled OR s.undone OR s.undoes) IS NOT TRUE
+                AND NOT EXISTS (SELECT FROM meshwork.prerequisites p WHERE p.other = s.id OFFSET 0)
+                AND NOT EXISTS (SELECT FROM meshwork.debounced d WHERE d.job = s.id OFFSET 0)
+                AND NOT EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND m.source LIKE 'undo %' OFFSET 0)
+            FROM meshwork.job_states s WHERE s.id = u.id
+        ) IS NOT TRUE);
+    END IF;
 END $$;
 
 -- Copies the outcome of a finished job, whose row is locked, to its parent's mailbox. Returns what has to be delivered.

@@ -68,7 +68,7 @@ END $$;
 CREATE OR REPLACE FUNCTION meshwork.start_receiver(me meshwork.caller, it record, OUT job uuid, OUT outcome text, OUT followed uuid[])
 LANGUAGE plpgsql AS $$
 BEGIN
-    followed := meshwork.add_jobs(me, meshwork.with_defaults(it.jobs::jsonb), it.arguments, it.related);
+    followed := meshwork.add_jobs(me, it.jobs::json, it.arguments, it.related);
     SELECT * INTO job, outcome FROM meshwork.post_signal(NULL, it.handler, it.tenant, it."unique", it.signal, it.id, it.payload, false);
     IF outcome = 'unknown' THEN
         SELECT s.id, 'finished' INTO job, outcome FROM meshwork.job_states s WHERE s.id = (it.jobs -> 0 ->> 'id')::uuid;
