@@ -8,7 +8,7 @@
 //!
 //! `inserts.rs` limits how many admitted jobs may be waiting for the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,6 +95,8 @@ pub enum Refusal {
 pub struct Placement {
     me: NodeId,
     handlers: KnownHandlers,
+    /// The handlers of this node's durable actors.
+    hosted: BTreeSet<HandlerName>,
     ring: Arc<HashRing>,
     runners: Runners,
     rng: fastrand::Rng,
@@ -112,6 +114,7 @@ impl Placement {
             runners: Runners::new(me.clone(), here),
             me,
             handlers,
+            hosted: BTreeSet::new(),
             rng: fastrand::Rng::with_seed(seed),
             inserts: Inserts::default(),
             is_leaving: false,
@@ -121,6 +124,17 @@ impl Placement {
     /// This node begins nothing more: from now on jobs are for others, where any can run them.
     pub fn leave(&mut self) {
         self.is_leaving = true;
+    }
+
+    /// Sets the handlers of this node's durable actors.
+    pub fn set_hosted(&mut self, handlers: BTreeSet<HandlerName>) {
+        self.hosted = handlers;
+    }
+
+    /// Returns `true` if `job` is for an actor, and so does not wait behind this node's jobs.
+    fn is_for_actor(&self, job: &JobSpec) -> bool {
+        job.is_message()
+            && (self.hosted.contains(&job.handler) || !self.runners.here().contains(&job.handler))
     }
 
     /// The hash ring of the moment.
@@ -171,12 +185,14 @@ impl Placement {
         if !self.inserts.has_room_for(specs.iter().map(|spec| bytes(spec)).sum()) {
             return Err(Refusal::Busy(self.inserts.total()));
         }
-        let mut by_tenant = BTreeMap::<&Tenant, usize>::new();
+        let mut by_tenant = BTreeMap::<&Tenant, (usize, bool)>::new();
         for spec in &specs {
-            *by_tenant.entry(&spec.tenant).or_default() += 1;
+            let (jobs, needs_slot) = by_tenant.entry(&spec.tenant).or_default();
+            *jobs += 1;
+            *needs_slot |= !self.is_for_actor(spec);
         }
-        for (tenant, jobs) in by_tenant {
-            if let Some(waited) = overload(tenant) {
+        for (tenant, (jobs, needs_slot)) in by_tenant {
+            if needs_slot && let Some(waited) = overload(tenant) {
                 return Err(Refusal::Overloaded { tenant: tenant.clone(), waited });
             }
             if let Some(waiting) = self.inserts.excess(tenant, jobs) {
@@ -251,8 +267,6 @@ fn bytes(job: &JobSpec) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::job::Overrides;
     use crate::jobs::deque::fixtures::{at_ms, handler, handlers, node, spec};
@@ -353,6 +367,21 @@ mod tests {
         let admitted = it.admit([spec(1), archive.clone()].into_iter(), calm);
         assert_eq!(admitted, Ok(vec![Arc::new(spec(1)), Arc::new(archive)]));
         assert_eq!(it.in_flight(), 2);
+    }
+
+    #[test]
+    fn overload_of_jobs_refuses_no_message_to_an_actor() {
+        let overload = |_: &Tenant| Some(Duration::from_secs(2));
+        for (name, is_hosted, is_admitted) in
+            [("digest", true, true), ("archive", false, true), ("digest", false, false)]
+        {
+            let mut it = placement(1);
+            it.set_hosted(is_hosted.then(|| handler(name)).into_iter().collect());
+            let mut message = JobSpec { handler: handler(name), pinned: true, ..keyed("cart/1") };
+            message.terms.serial = message.key.clone();
+            assert!(it.admit([spec(2), message.clone()].into_iter(), overload).is_err());
+            assert_eq!(it.admit([message].into_iter(), overload).is_ok(), is_admitted);
+        }
     }
 
     /// Nobody's jobs wait for too long.

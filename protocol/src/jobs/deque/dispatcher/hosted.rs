@@ -11,7 +11,8 @@ use crate::jobs::tidings::{Mesh, Tidings};
 impl Dispatcher {
     /// Tells the dispatcher that its node has a host, which runs the messages of `handlers`.
     #[must_use]
-    pub fn beside_host(self, handlers: BTreeSet<HandlerName>) -> Self {
+    pub fn beside_host(mut self, handlers: BTreeSet<HandlerName>) -> Self {
+        self.placement.set_hosted(handlers.clone());
         Self { hosted: Some(handlers), ..self }
     }
 
