@@ -34,6 +34,9 @@ pub const LONG_POLL: Duration = Duration::from_millis(50);
 /// The maximum number of handler arbiters on one node. Each is a thread.
 pub const TENANT_ARBITERS_MAX: usize = 1_024;
 
+/// How many recalled attempts a node remembers as counted. Those that move to another node never return.
+pub const RECALLED_MAX: usize = 4_096;
+
 /// The interval between checks for blocked arbiters while any handler is running.
 pub const LOOK_FOR_LONG_POLLS: Duration = Duration::from_millis(25);
 

@@ -18,7 +18,7 @@
 //! - [`Reports`] to the deque owner;
 //! - [`JobEvents`] to the result collector.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,10 +28,10 @@ use crate::runtime::throttle::Throttle;
 use crate::store::health::log_if_gone;
 use actix::prelude::*;
 use futures_util::future::AbortHandle;
-use meshwork_protocol::id::{Generation, Owner};
+use meshwork_protocol::id::{Generation, JobId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob};
 use meshwork_protocol::jobs::executor::{Effect, Executor, ExecutorConfig, Input, Serial};
-use meshwork_protocol::limits::LOOK_FOR_LONG_POLLS;
+use meshwork_protocol::limits::{LOOK_FOR_LONG_POLLS, RECALLED_MAX};
 use meshwork_protocol::store::{Finish, Release, Start, StoreResult, Unstart};
 use tokio::sync::{oneshot, watch};
 
@@ -105,8 +105,8 @@ pub struct TenantExecutor {
     driver: Driver<Executor>,
     setup: Setup,
     running: HashMap<Serial, Handle>,
-    /// Handlers that were taken back, and whose start was told already.
-    recalled: HashSet<Serial>,
+    /// The attempts that were recalled after their start was counted. They may return through the store.
+    recalled: BTreeSet<(JobId, u32)>,
     alive: Alive,
     /// The task that awaits the newest `Start`. Each such task waits for the one before it, because
     /// replies from one commit could otherwise be delivered, and their jobs run, out of order.
@@ -133,7 +133,7 @@ impl TenantExecutor {
             driver: Driver::new(Executor::new(config)),
             setup,
             running: HashMap::new(),
-            recalled: HashSet::new(),
+            recalled: BTreeSet::new(),
             alive: Alive::default(),
             last_start: None,
             is_looking: false,
@@ -158,7 +158,7 @@ impl TenantExecutor {
         generation: Generation,
         ctx: &mut FairContext<Self>,
     ) {
-        if !self.recalled.remove(&serial) {
+        if !self.recalled.remove(&(attempt.job.spec.id, attempt.job.attempt)) {
             records::started(&self.setup.metrics, &attempt.job.spec, &attempt.node, attempt.waited);
             self.events.push(JobEvent::Started {
                 job: attempt.job.spec.id,
@@ -325,9 +325,13 @@ impl Carrier for TenantExecutor {
             }
             Effect::Recall { serial } => {
                 let is_mine = |handle: &Handle| !handle.is_taken.swap(true, Ordering::AcqRel);
-                if self.running.get(&serial).is_some_and(is_mine) {
-                    self.running.remove(&serial);
-                    self.recalled.insert(serial);
+                if self.running.get(&serial).is_some_and(is_mine)
+                    && let Some(Handle { job, .. }) = self.running.remove(&serial)
+                {
+                    if self.recalled.len() >= RECALLED_MAX {
+                        self.recalled.pop_first();
+                    }
+                    self.recalled.insert((job.spec.id, job.attempt));
                     ctx.notify(Answered(vec![Input::Recalled { serial }]));
                 }
             }
@@ -356,7 +360,6 @@ impl Carrier for TenantExecutor {
                 });
             }
             Effect::Unstart { serial, generation, claim, due_for } => {
-                self.recalled.remove(&serial);
                 let (owner, claims) = (self.owner(generation), vec![claim]);
                 let unstart =
                     self.recipients.store.unstart.call(Unstart { owner, claims, due_for });
