@@ -33,7 +33,7 @@ pub enum CallError {
     #[error(transparent)]
     Failed(#[from] JobFailed),
     /// The calling job and others hold all places of this mesh-wide limit, and each awaits a message that
-    /// needs one. The message is cancelled, and has left its actor unchanged.
+    /// needs one. The message is deleted and has left its actor unchanged, so it can be sent again.
     #[error(
         "the call was cancelled to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \

@@ -184,12 +184,12 @@ impl Mesh {
         };
         let mut watch = DeadlockWatch::new(self.store().clone(), &caller, ticket.id());
         let mut deadlock = None;
-        loop {
+        let limit = loop {
             // The jitter keeps the callers from writing their record at the same time.
             let pause = DEADLOCK_CHECK_EVERY.mul_f64(0.5 + fastrand::f64());
             if let Some(outcome) = self.outcome_within(ticket, pause).await? {
                 return match (outcome, deadlock) {
-                    (Outcome::Cancelled, Some(limit)) => Err(CallError::Deadlock(limit)),
+                    (Outcome::Cancelled, Some(limit)) => break limit,
                     (outcome, _) => Ok(outcome.into_result()?),
                 };
             }
@@ -198,7 +198,10 @@ impl Mesh {
                 // The outcome shows whether this has worked.
                 _ = self.cancel(ticket).await;
             }
-        }
+        };
+        // Otherwise a repeat under the same id would only find the cancelled message.
+        _ = self.delete_jobs(vec![ticket.id()]).await;
+        Err(CallError::Deadlock(limit))
     }
 
     /// Reads the committed state of a durable actor from the store, or `None` if it has none.

@@ -48,9 +48,9 @@ pub struct WaitingCalls {
 }
 
 impl WaitingCalls {
-    /// Returns the key of the record, which is no actor's address.
+    /// Returns the key of the record. The space keeps it apart from the addresses of actors.
     pub fn key(name: &LimitTarget) -> StateKey {
-        StateKey { tenant: Tenant::default_tenant(), key: format!("/callers/{name}").into() }
+        StateKey { tenant: Tenant::default_tenant(), key: format!("callers {name}").into() }
     }
 
     /// Decodes the record. A damaged one counts as empty, and its callers add themselves again.
@@ -63,10 +63,9 @@ impl WaitingCalls {
         (!self.calls.is_empty()).then(|| serde_json::json!(self).to_string().into())
     }
 
-    /// Adds a call, unless its attempt has one already.
+    /// Adds a call, unless its job has one already.
     pub fn add(&mut self, call: WaitingCall) {
-        let is_new =
-            self.calls.iter().all(|it| (it.caller, it.attempt) != (call.caller, call.attempt));
+        let is_new = self.calls.iter().all(|it| it.caller != call.caller);
         if is_new && self.calls.len() < WAITING_CALLS_MAX {
             self.calls.insert(call);
         }
@@ -88,7 +87,8 @@ impl WaitingCalls {
 
         let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
-            jobs.get(&it.caller) == Some(&(Running, it.attempt))
+            // A step can reset the count during an attempt.
+            matches!(jobs.get(&it.caller), Some((Running, attempts)) if *attempts <= it.attempt)
                 && matches!(jobs.get(&it.message), Some((Scheduled | Queued | Failed, _)))
         });
     }
