@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::waits::{Flow, HOUR, Log, Note, Paid, node, note, result, shared_store, start};
 
-fn log(cx: &JobContext) -> Data<Log> {
+pub(crate) fn log(cx: &JobContext) -> Data<Log> {
     cx.data().unwrap()
 }
 
-async fn step(cx: &JobContext, name: &str) -> Result<usize, JobError> {
+pub(crate) async fn step(cx: &JobContext, name: &str) -> Result<usize, JobError> {
     cx.step(name, async { Ok(log(cx).add(name)) }).await
 }
 
 #[derive(Serialize, Deserialize)]
-struct PaidInWords(String);
+pub(crate) struct PaidInWords(String);
 
 impl Signal for PaidInWords {
     const NAME: &'static str = Paid::NAME;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::missed::{Expected, Missed, Moment, Question};
 use crate::store::limits::{
     HIDDEN_GRACE, RESIDENCY, RESIDENT_RUN_MAX, SUSPEND_GRACE, WAIT_POLL_EVERY,
 };
@@ -18,6 +19,8 @@ pub(super) const NEW: u64 = u64::MAX;
 pub enum Next {
     /// These steps go on.
     Release(Vec<Arc<str>>),
+    /// The journal has to [learn](super::Journal::learn) the answer to this.
+    Ask(Question),
     /// A step is working, or the handler is in none.
     Busy,
     /// Every step is a sleep or a wait, so the flow may be suspended.
@@ -41,6 +44,8 @@ pub enum Sight {
 pub(super) enum State {
     /// The step waits for its turn, which comes after those with a lower rank.
     Queued(u64),
+    /// The event of the sleep or wait may have happened, and waits for its turn among the missed ones.
+    Expecting,
     Working,
     Waiting,
     /// The step will not go on in this attempt.
@@ -54,6 +59,11 @@ pub(super) struct Branch {
     pub(super) within: Vec<Arc<str>>,
     /// Whether a step inside this one was blocked, so that its result must not be stored.
     pub(super) is_spoiled: bool,
+    /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
+    pub(super) event_ms: Option<u64>,
+    expected: Expected,
+    /// Orders the steps as the handler has reached them.
+    nth: u64,
     /// Empty for a sleep.
     sources: Vec<Source>,
     /// Whether one of the sources may have become ready since the last poll was sent.
@@ -90,6 +100,7 @@ pub struct Branches {
     /// Whether this attempt has finished a step, and not only replayed some.
     pub(super) has_advanced: bool,
     turn_holder: Option<Arc<str>>,
+    pub(super) missed: Missed,
 }
 
 impl Branches {
@@ -100,6 +111,7 @@ impl Branches {
             moves: 0,
             has_advanced: false,
             turn_holder: None,
+            missed: Missed::default(),
         }
     }
 
@@ -109,6 +121,9 @@ impl Branches {
             state,
             within,
             is_spoiled: false,
+            event_ms: None,
+            expected: Expected::default(),
+            nth: self.moves,
             sources,
             is_hinted: false,
             is_racing: false,
@@ -159,7 +174,7 @@ impl Branches {
         }
     }
 
-    /// Releases no queued step until this reopened wait has been polled.
+    /// Releases no queued step until this wait has been polled.
     pub(super) fn hold_turn(&mut self, name: &str) {
         self.turn_holder = Some(name.into());
     }
@@ -185,7 +200,9 @@ impl Branches {
     /// Returns the time until a sleep or a wait has to be [roused](Self::rouse). If the flow will not
     /// be suspended soon, it `polls` its waits regularly, because a hint can be lost.
     pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
-        self.waiting().map(|(_, it)| it.rest(now, polls)).min()
+        let missed = self.first_missed().filter(|_| self.turn_holder.is_none());
+        let missed = missed.map(|(moment, _)| self.missed.delay(now, moment));
+        self.waiting().map(|(_, it)| it.rest(now, polls)).chain(missed).min()
     }
 
     /// Lets the sleeps and waits go on whose time has come, and returns them.
@@ -203,7 +220,7 @@ impl Branches {
     }
 
     /// Decides for a handler whose branches have all been polled.
-    pub fn advance(&mut self) -> Next {
+    pub fn advance(&mut self, now: Instant) -> Next {
         self.turn_holder
             .take_if(|name| self.all.get(name).is_none_or(|it| it.state != State::Working));
         if self.turn_holder.is_some() {
@@ -213,13 +230,55 @@ impl Branches {
         if let Some(first) = self.all.values().filter_map(rank).min() {
             return Next::Release(self.release(|it| it.state == State::Queued(first)));
         }
-        if !self.is_idle() {
+        let next = if !self.is_idle() {
             Next::Busy
         } else if self.all.values().any(|it| it.state == State::Blocked) {
             Next::Stop
         } else {
             Next::Idle
+        };
+        self.catch_up(now, next == Next::Idle).unwrap_or(next)
+    }
+
+    /// Parks a sleep or a wait until the events that came before its own have been passed on.
+    pub(super) fn expect(&mut self, name: &str, expected: Expected) {
+        if let Some(branch) = self.all.get_mut(name) {
+            (branch.state, branch.expected) = (State::Expecting, expected);
         }
+    }
+
+    pub(super) fn expecting(&self) -> impl Iterator<Item = (&Arc<str>, &Branch)> {
+        self.all.iter().filter(|(_, it)| it.state == State::Expecting)
+    }
+
+    fn first_missed(&self) -> Option<(Moment, Arc<str>)> {
+        let timed = self
+            .expecting()
+            .filter_map(|(name, it)| Some((self.missed.moment(name, &it.expected)?, it.nth, name)));
+        timed.min().map(|(moment, _, name)| (moment, name.clone()))
+    }
+
+    /// Releases the steps that have missed nothing, or else the next missed event if it is due.
+    fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<Next> {
+        let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
+        if let Some(question) = self.missed.question(&steps) {
+            return Some(Next::Ask(question));
+        }
+        let untimed = steps.iter().filter(|(name, it)| self.missed.moment(name, it).is_none());
+        let mut released: Vec<_> = untimed.map(|(name, _)| Arc::clone(name)).collect();
+        if released.is_empty() {
+            let is_due = |moment| is_idle || self.missed.delay(now, moment).is_zero();
+            let (moment, name) = self.first_missed().filter(|(moment, _)| is_due(*moment))?;
+            let branch = self.all.get_mut(&name)?;
+            branch.event_ms = Some(moment.0);
+            self.missed.pass(now, &branch.expected, moment);
+            self.hold_turn(&name);
+            released.push(name);
+        }
+        for name in &released {
+            self.all.get_mut(name)?.state = State::Working;
+        }
+        Some(Next::Release(released))
     }
 
     /// Returns `true` if the handler is in some step, and none is working apart from enclosing another.
@@ -228,7 +287,7 @@ impl Branches {
         let works = |(name, it): (_, &Branch)| match it.state {
             State::Working => !enclosing.contains(name),
             State::Waiting => it.is_racing && !it.within.iter().any(|race| self.is_spoiled(race)),
-            State::Queued(_) | State::Blocked => false,
+            State::Queued(_) | State::Expecting | State::Blocked => false,
         };
         !self.all.is_empty() && !self.all.iter().any(works)
     }

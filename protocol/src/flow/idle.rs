@@ -81,7 +81,7 @@ impl Stop {
     /// Returns the end of an attempt that stops for this reason.
     pub fn end(&self) -> AttemptEnd {
         match self {
-            Self::Draining => at_once("its node is shutting down"),
+            Self::Draining | Self::Postponed => at_once("its node is shutting down"),
             Self::Continue(_) => AttemptEnd::Continued,
             Self::Deadline => AttemptEnd::Permanent("the deadline of the flow has passed".into()),
             Self::Fault(Fault::Store, error) => {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::branches::{Branches, NEW, State};
 use super::error::StepError;
+use super::missed::{Expected, Question};
 use super::notes::{Failure, History, Note, StoredFailure, Unsent, is_notes};
 use super::setbacks::{Cause, Setback, Setbacks};
 use super::undecodable::is_deadline;
@@ -18,9 +19,10 @@ use crate::job::Claim;
 use crate::store::limits::{
     CHILDREN_MAX, NOTES_BYTES_MAX, STEP_NAME_BYTES_MAX, STEP_RESULTS_BYTES_MAX, STEPS_MAX,
 };
-use crate::store::mailbox::Arrival;
+use crate::store::mailbox::{Arrival, Source};
+use crate::store::resume::Events;
 use crate::store::runs::StoredFlow;
-use crate::store::{SaveStep, StepRecord};
+use crate::store::{SaveStep, StepRecord, StoreResult};
 use crate::time::{Instant, micros};
 
 /// The name of the step that holds the deadline of a flow.
@@ -28,7 +30,7 @@ pub const DEADLINE_STEP: &str = "(deadline)";
 
 /// Results that no note mentions are replayed after the others, in the order in which they were stored.
 const UNNOTED: u64 = 1 << 32;
-/// Sleeps that have ended since the last attempt follow, in the order of their deadlines.
+/// Sleeps that have ended since the last attempt follow, unless they are [expected](Journal::expect).
 const ELAPSED: u64 = 1 << 33;
 
 /// The kind of a step.
@@ -68,6 +70,8 @@ pub enum Stop {
     Draining,
     /// The flow continues with these arguments.
     Continue(Arc<str>),
+    /// The node is shutting down, and a branch has work left.
+    Postponed,
     /// The deadline of the flow has passed.
     Deadline,
     /// A step has an outcome that the handler must not mistake for a failure of its work.
@@ -131,6 +135,10 @@ pub struct Journal {
     unreplayed: BTreeSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
+    /// The work that has followed a setback and left no trace, until the handler has reached it again.
+    unreached: BTreeSet<Arc<str>>,
+    /// The error of a signal that no longer decodes, although an earlier attempt may have accepted it.
+    doubt: Option<String>,
     unsent: Unsent,
     setbacks: Setbacks,
     /// How many failures of each step are in the notes, sent or not.
@@ -163,6 +171,8 @@ impl Journal {
                 .chain(history.ranks.values().copied())
                 .collect(),
             frontier: failures().map(|it| it.position).max(),
+            unreached: history.followers.values().cloned().collect(),
+            doubt: None,
             unsent: Unsent::after(&flow.steps),
             setbacks: Setbacks::default(),
             failures: history.failures.iter().map(|(it, all)| (it.clone(), all.len())).collect(),
@@ -224,6 +234,9 @@ impl Journal {
         within: Vec<Arc<str>>,
         takes_turns: bool,
     ) -> Result<(), StepError> {
+        if matches!(kind, Kind::Work | Kind::Undoable) {
+            self.follow_setbacks(name, &within);
+        }
         self.setbacks.go_on(kind == Kind::Wait);
         if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
@@ -249,12 +262,52 @@ impl Journal {
         if std::mem::take(&mut self.has_new_version) {
             self.unsent.push(Note::Version(self.version));
         }
+        for outer in within.iter().filter(|_| position.is_none()) {
+            if self.history.enclosures.insert(outer.clone(), 0).is_none() {
+                self.unsent.push(Note::Encloses(outer.clone()));
+            }
+        }
         self.frontier.take_if(|last| Some(*last) == position);
         let is_next = self.unreplayed.first().copied().unwrap_or(NEW) == rank
             && (rank != NEW || self.frontier.is_none());
         let state = if is_next || !takes_turns { State::Working } else { State::Queued(rank) };
         self.branches.add(now, name, state, within);
         Ok(())
+    }
+
+    /// Puts a sleep or a wait that was just entered in line with the events that the flow has missed, if it
+    /// may have missed one itself. `sources` are those that may be ready.
+    pub fn expect(&mut self, name: &str, sources: Vec<Source>, unix_ms: u64) {
+        let is_late = self.is_late(unix_ms);
+        let is_behind = || self.branches.is_parked(name) || self.branches.expecting().count() > 0;
+        let is_overdue = match self.steps.get(name) {
+            _ if self.history.ranks.contains_key(name) => return,
+            Some(Entry::Stored(step, _)) if step.result.is_none() => {
+                step.wakes_in == Some(Duration::ZERO)
+            }
+            None if is_late || is_behind() => false,
+            _ => return,
+        };
+        if is_overdue || !sources.is_empty() {
+            self.branches.expect(name, Expected { sources, is_overdue, is_late });
+        }
+    }
+
+    /// Takes the store's answer to a [question](super::Next::Ask).
+    pub fn learn(&mut self, question: Question, events: StoreResult<Events>) {
+        match events {
+            Ok(events) => self.branches.missed.learn(question, events),
+            Err(error) => {
+                let error = format!("failed to read the flow's events: {error}");
+                self.stop(Stop::Fault(Fault::Store, error));
+                let steps: Vec<_> = self.branches.expecting().map(|it| it.0.clone()).collect();
+                steps.iter().for_each(|step| self.branches.block(step));
+            }
+        }
+    }
+
+    fn event_ms(&self, name: &str) -> Option<u64> {
+        self.branches.all.get(name)?.event_ms
     }
 
     /// Returns what the handler finds in a step whose turn has come.
@@ -287,8 +340,11 @@ impl Journal {
         };
         let left = step.wakes_in.filter(|_| step.awaits.is_empty());
         let left = left.map(|left| left.saturating_sub(now.saturating_since(Instant::ZERO)));
+        let has_ended_late = self.event_ms(name).is_some_and(|ms| self.is_late(ms));
         let found = match (kind, &step.result, left) {
-            (Kind::Sleep(_), _, Some(left)) if rank.is_some() || left.is_zero() => {
+            (Kind::Sleep(_), _, Some(left))
+                if rank.is_some() || (left.is_zero() && !has_ended_late) =>
+            {
                 Found::Result("".into())
             }
             (Kind::Sleep(_), _, Some(left)) => Found::Sleep(left),
@@ -305,9 +361,17 @@ impl Journal {
 
     /// Returns `true` if a step may begin. Otherwise the flow has a reason to [stop](Self::stopped).
     pub fn admits(&mut self, name: &str, kind: Kind, it: Circumstances) -> bool {
+        self.check_replay();
+        let is_late = self.is_late(self.event_ms(name).unwrap_or(it.unix_ms));
+        let is_inside = !self.branches.within(name).is_empty();
+        let is_work = matches!(kind, Kind::Work | Kind::Undoable);
+        if it.is_draining && is_work && !is_inside {
+            // This branch is not done, so the run cannot end in this attempt.
+            self.stop(Stop::Postponed);
+        }
         let stops = [
             it.is_draining.then_some(Stop::Draining),
-            (self.is_late(it.unix_ms) && kind != Kind::Continue).then_some(Stop::Deadline),
+            (is_late && kind != Kind::Continue).then_some(Stop::Deadline),
             it.is_cancelled.then_some(Stop::Cancelled),
         ];
         stops.into_iter().flatten().for_each(|stop| self.stop(stop));
@@ -315,9 +379,9 @@ impl Journal {
             None => true,
             _ if kind == Kind::Compensation => true,
             // A branch may have received a signal, and has to act on it before the run ends.
-            Some(Stop::Continue(_)) if matches!(kind, Kind::Work | Kind::Undoable) => true,
+            Some(Stop::Continue(_)) if is_work => true,
             // The enclosing step has begun, and would otherwise be cut short.
-            Some(Stop::Draining | Stop::Continue(_)) => !self.branches.within(name).is_empty(),
+            Some(Stop::Draining | Stop::Continue(_) | Stop::Postponed) => is_inside,
             Some(_) => false,
         }
     }

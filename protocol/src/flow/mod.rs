@@ -5,6 +5,7 @@
 //!
 //! - Results and handled failures are replayed in the order in which the handler first got them. No
 //!   new work begins while a branch could still replay one (`branches.rs`).
+//! - Events that happened during a suspension reach the handler in their order (`missed.rs`).
 //! - Before new work begins, everything that led to it is stored (`notes.rs`).
 //! - A failed attempt forgets the failures that caused it, and no others (`setbacks.rs`).
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
@@ -19,6 +20,7 @@ mod error;
 mod idle;
 mod journal;
 pub mod json;
+mod missed;
 pub mod notes;
 pub mod polls;
 mod setbacks;
@@ -31,4 +33,5 @@ pub use self::error::StepError;
 pub use self::idle::{Idle, Stay};
 pub use self::journal::failures::Blame;
 pub use self::journal::{Circumstances, DEADLINE_STEP, Fault, Found, Journal, Kind, Stop};
+pub use self::missed::Question;
 pub use self::setbacks::Origin;

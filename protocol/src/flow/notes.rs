@@ -3,7 +3,7 @@
 //! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
 //! A flow whose steps succeed one after another stores none.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,12 @@ pub(super) enum Note {
     Passed(Arc<str>),
     /// The handler got this error.
     Failed { step: Arc<str>, failure: Failure, is_mistake: bool },
+    /// The handler went on to the work of `step` after the setback of the step `after`.
+    Followed { after: Arc<str>, step: Arc<str> },
+    /// The first step inside this one is about to begin.
+    Encloses(Arc<str>),
+    /// The signal of this wait did not decode when the handler first got it.
+    Rejected(Arc<str>),
     /// The failures of this step are forgotten.
     Retried(Arc<str>),
     /// The result of this step is deleted. `malformed` is the answer of a wait that did not decode.
@@ -96,6 +102,11 @@ pub(super) struct History {
     pub(super) ranks: BTreeMap<Arc<str>, u64>,
     pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
+    /// The work that has followed the setback of each step.
+    pub(super) followers: BTreeMap<Arc<str>, Arc<str>>,
+    /// For each step that encloses others, the position from which those are stored.
+    pub(super) enclosures: BTreeMap<Arc<str>, usize>,
+    pub(super) rejected: BTreeSet<Arc<str>>,
     /// The position of the last `Unhandled` note of each wait.
     pub(super) unhandled: BTreeMap<Arc<str>, usize>,
     /// For each step without a result, the positions at which it began and did not return.
@@ -135,10 +146,18 @@ impl History {
                     StoredFailure { rank, position, failure, is_mistake, is_stale: false };
                 self.failures.entry(step).or_default().push_back(failure);
             }
-            Note::Retried(step) => _ = self.failures.remove(&step),
+            Note::Followed { after, step } => _ = self.followers.insert(after, step),
+            Note::Encloses(step) => _ = self.enclosures.insert(step, position + 1),
+            Note::Rejected(step) => _ = self.rejected.insert(step),
+            Note::Retried(step) => {
+                self.followers.remove(&step);
+                self.failures.remove(&step);
+            }
             // A wait that gets the same outcome again has to keep its place.
             Note::Reopened { malformed: None, .. } => {}
             Note::Reopened { step, malformed: Some(answer) } => {
+                self.followers.remove(&step);
+                self.rejected.remove(&step);
                 self.ranks.remove(&step);
                 self.malformed.insert(step, answer);
             }
@@ -215,12 +234,13 @@ pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
 }
 
 /// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
-/// runs again.
+/// runs again with the steps inside it.
 pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
     let (position, step) = positioned(steps).into_iter().find(|(_, step)| *step.name == *name)?;
     // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
     let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
-    Some(steps.get(position + usize::from(is_unfinished))?.name.clone())
+    let inner = History::of(steps).enclosures.get(name).copied().unwrap_or(usize::MAX);
+    Some(steps.get(inner.min(position + usize::from(is_unfinished)))?.name.clone())
 }
 
 fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord)> {

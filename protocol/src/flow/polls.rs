@@ -54,6 +54,12 @@ impl Polls {
         self.children.remove(&digest);
     }
 
+    /// Returns those of `sources` that may be ready.
+    pub fn maybe_ready(&self, sources: &[Source]) -> Vec<Source> {
+        let is_unready = |it| self.unready.contains(&it) || self.children.contains_key(&it);
+        sources.iter().filter(|it| !is_unready(it.digest())).cloned().collect()
+    }
+
     /// Returns how long a wait that the handler has just reached needs no poll, unless it gets a hint.
     pub fn delay(
         &mut self,

@@ -76,6 +76,11 @@ impl Setbacks {
         self.all.iter().flatten()
     }
 
+    /// Iterates over the setbacks since the handler last reached a step other than a wait.
+    pub(super) fn latest(&self) -> impl Iterator<Item = &Setback> {
+        self.all[self.before_work..].iter().flatten()
+    }
+
     /// Notes that the handler has reached another step.
     pub(super) fn go_on(&mut self, is_wait: bool) {
         self.before_any = self.all.len();

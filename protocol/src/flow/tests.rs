@@ -103,13 +103,13 @@ fn the_earliest_sleep_suspends_the_job_once_no_other_step_can_proceed() {
         it.enter(NOW, name, SLEEP, within, true).unwrap();
         it.wait(NOW, name, seconds(length), false);
     }
-    assert_eq!(it.branches.advance(), Next::Busy);
+    assert_eq!(it.branches.advance(NOW), Next::Busy);
     it.leave(NOW, "beside");
-    assert_eq!(it.branches.advance(), Next::Idle);
+    assert_eq!(it.branches.advance(NOW), Next::Idle);
     let reason = "sleeping in the step `short`";
     assert_eq!(it.suspension(NOW + seconds(5)), Some((reason.into(), seconds(55))));
     it.leave(NOW, "long");
-    assert_eq!(it.branches.advance(), Next::Busy, "`outer` runs again");
+    assert_eq!(it.branches.advance(NOW), Next::Busy, "`outer` runs again");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn results_are_replayed_in_their_noted_order_and_before_new_steps() {
         it.enter(NOW, name, Kind::Work, Vec::new(), true).unwrap();
     }
     for name in ["b", "a", "new"] {
-        assert_eq!(it.branches.advance(), Next::Release(vec![name.into()]));
+        assert_eq!(it.branches.advance(NOW), Next::Release(vec![name.into()]));
     }
 }
 

@@ -385,6 +385,9 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::ReadFlow(serial, nth, request) => {
             Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Flow)))
         }
+        Call::ReadEvents(serial, nth, request) => {
+            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Events)))
+        }
         Call::Continue(serial, nth, request) => Message::Handler(
             *serial,
             ToHandler::Saved(*nth, store.ask(request).map(Reply::Continued)),

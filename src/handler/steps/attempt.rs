@@ -56,7 +56,14 @@ async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
         (flow.polls, flow.hints) = (polls, hints);
         flow.journal.is_too_new(version)?
     };
-    Some(pass_on(cx, &[], &error).await.unwrap_or_else(|| halt(error)))
+    if let Some(end) = pass_on(cx, &[], &error).await {
+        return Some(end);
+    }
+    flow(cx).journal.renew_deadline();
+    Some(match store_notes(cx).await {
+        Ok(()) => halt(error),
+        Err(error) => store_failure(cx, &format!("halt the flow: {error}")),
+    })
 }
 
 /// Completes the writes of an attempt whose handler has ended with `end`, and returns its real end.

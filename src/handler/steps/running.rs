@@ -11,7 +11,7 @@ use meshwork_protocol::flow::json::read_back;
 use meshwork_protocol::flow::{Circumstances, Fault, Found, Kind, StepError, Stop};
 use meshwork_protocol::job::AttemptEnd;
 use meshwork_protocol::store::limits::WAIT_POLL_EVERY;
-use meshwork_protocol::store::mailbox::Tie;
+use meshwork_protocol::store::mailbox::{Source, Tie};
 use meshwork_protocol::store::{NewJob, SaveStep, Saved, StepValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,7 +44,26 @@ pub(super) async fn reach<'a>(
     name: &'a str,
     kind: Kind,
 ) -> Result<Running<'a>, JobError> {
+    reach_with(cx, name, kind, &[]).await
+}
+
+/// Like [`reach`], for a step that waits for `sources`.
+pub(super) async fn reach_with<'a>(
+    cx: &'a JobContext,
+    name: &'a str,
+    kind: Kind,
+    sources: &[Source],
+) -> Result<Running<'a>, JobError> {
     let mut step = Running::enter(cx, name, kind)?;
+    // The timeout of a race has to win before the other branch begins a step.
+    if matches!(kind, Kind::Sleep(_) | Kind::Wait)
+        && step.is_supervised
+        && !Scope::is_racing(cx)
+        && matches!(*StepStore::of_job(cx)?, StepStore::Node(_))
+    {
+        let flow = &mut *flow(cx);
+        flow.journal.expect(name, flow.polls.maybe_ready(sources), now_ms(cx));
+    }
     step.turn().await;
     let found = {
         let mut flow = flow(cx);

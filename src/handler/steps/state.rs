@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use meshwork_actors::jobs::steps::{FlowState, Write};
 use meshwork_actors::store::notices::Mailroom;
-use meshwork_protocol::flow::{Journal, Stop};
+use meshwork_protocol::flow::{Journal, Question, Stop};
 use meshwork_protocol::store::runs::StoredFlow;
 use meshwork_protocol::store::{SaveStep, Saved, StoreResult};
 use meshwork_protocol::time::Instant;
@@ -59,6 +59,15 @@ pub(super) fn subscribe(cx: &JobContext) -> bool {
     let Some(mailroom) = cx.0.extensions.get::<Mailroom>() else { return false };
     flow(cx).hints.get_or_insert_with(|| mailroom.subscribe(cx.id()));
     true
+}
+
+/// Reads the times of the events that the flow has missed. Without them it begins no further step.
+pub(super) async fn read_events(cx: &JobContext, question: Question) {
+    let events = match cx.0.extensions.get::<StepStore>().as_deref() {
+        Some(StepStore::Node(store)) => ask(&store.read_events, question.request(cx.id())).await,
+        _ => Ok(Default::default()),
+    };
+    flow(cx).journal.learn(question, events);
 }
 
 /// Prepares a write that the attempt completes even if the handler drops its step.

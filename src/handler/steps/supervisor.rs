@@ -61,6 +61,9 @@ pub(crate) async fn supervise<T>(
 fn overrule(cx: &JobContext, error: Option<&JobError>) -> Option<JobError> {
     let mut flow = cx.0.steps.get()?;
     flow.origin = error.map(JobError::origin).unwrap_or_default();
+    if flow.verdict.is_none() {
+        flow.journal.check_replay();
+    }
     if matches!(flow.journal.stopped(), Some(Stop::Fault(..))) {
         flow.verdict = None;
         return Some(state::stop(&mut flow));
@@ -99,9 +102,13 @@ impl Supervisor<'_> {
             self.poll(&self.bell.clone(), false)?;
             yields += 1;
             if !self.bell.is_rung() || yields >= YIELDS_MAX {
-                let next = flow(self.cx).journal.branches.advance();
-                let Next::Release(steps) = next else { return Some(next) };
-                self.wake(&steps);
+                let now = flow(self.cx).now();
+                let next = flow(self.cx).journal.branches.advance(now);
+                match next {
+                    Next::Release(steps) => self.wake(&steps),
+                    Next::Ask(question) => state::read_events(self.cx, question).await,
+                    next => return Some(next),
+                }
                 yields = 0;
             }
             Bell::yield_now().await;

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::family::{Child, Children};
-use super::running::{Running, reach, refusal};
+use super::running::{Running, reach, reach_with, refusal};
 use super::scope::Scope;
 use super::state::{flow, store_now, subscribe};
 use super::store::StepStore;
@@ -408,7 +408,7 @@ impl JobContext {
         read: impl FnOnce(Winner<'_>) -> Result<T, String>,
     ) -> Result<T, JobError> {
         let sources = self.sources(name, events).map_err(|error| refusal(self, error))?;
-        let step = reach(self, name, Kind::Wait).await?;
+        let step = reach_with(self, name, Kind::Wait, &sources).await?;
         let answer = if let Some(answer) = step.stored() {
             answer.clone()
         } else {

@@ -38,9 +38,9 @@ impl Journal {
     /// Notes that the work of a step has failed. The failure replaces its causes inside the step.
     pub fn fail(&mut self, name: &str, mut failure: Failure, origin: Origin) -> usize {
         let is_inside = |it: &Setback| it.within.iter().any(|outer| **outer == *name);
-        let is_at_frontier = self.frontier.is_none();
+        let is_open = self.is_open();
         let origin = self.setbacks.restrict(origin, is_inside);
-        let is_suspect = |it: &Setback| is_inside(it) && (is_at_frontier || !it.is_replayed);
+        let is_suspect = |it: &Setback| is_inside(it) && is_open(it);
         let causes = self.setbacks.blame(origin, &failure.message, is_suspect);
         let is_mistake = causes.iter().any(|it| it.is_mistake);
         for cause in causes {
@@ -65,7 +65,51 @@ impl Journal {
 
     /// Notes that the handler gets an error for the signal in `answer`, which does not decode.
     pub fn reject(&mut self, name: &str, answer: Arc<str>, message: &str) -> usize {
-        self.setbacks.add(self.setback(name, message, Cause::Signal(answer)))
+        let setback = self.setback(name, message, Cause::Signal(answer));
+        if self.history.rejected.insert(name.into()) {
+            if setback.is_replayed && self.frontier.is_some() {
+                self.doubt.get_or_insert_with(|| message.into());
+            } else {
+                self.unsent.push(Note::Rejected(name.into()));
+            }
+        }
+        self.setbacks.add(setback)
+    }
+
+    /// Stops a handler that ends or begins new work before it has reached its last stored step, after it
+    /// has rejected a signal for the first time. Earlier code accepted that signal, and took another path.
+    ///
+    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes.
+    pub fn check_replay(&mut self) {
+        if let Some(error) = self.doubt.take().filter(|_| self.frontier.is_some()) {
+            self.stop(Stop::Fault(Fault::Undecodable, error));
+        }
+    }
+
+    /// Notes that the handler goes on to this work. It may have an effect even if it is never stored.
+    pub(super) fn follow_setbacks(&mut self, name: &str, within: &[Arc<str>]) {
+        self.unreached.remove(name);
+        if self.steps.contains_key(name) {
+            return;
+        }
+        // A replay may skip the inside of any step that does not also enclose the setback.
+        let is_followed =
+            |it: &&Setback| it.cause != Cause::Mistake && it.within.starts_with(within);
+        for Setback { step: after, .. } in self.setbacks.latest().filter(is_followed) {
+            if **after != *name && !self.history.followers.contains_key(after) {
+                self.history.followers.insert(after.clone(), name.into());
+                self.unsent.push(Note::Followed { after: after.clone(), step: name.into() });
+            }
+        }
+    }
+
+    /// Returns the test for setbacks that the handler may not have dealt with. It has dealt with one if an
+    /// earlier attempt got further than this one.
+    fn is_open(&self) -> impl Fn(&Setback) -> bool + use<> {
+        let followers = self.history.followers.iter().filter(|it| self.unreached.contains(it.1));
+        let passed: Vec<_> = followers.map(|(after, _)| after.clone()).collect();
+        let is_at_frontier = self.frontier.is_none();
+        move |it| !it.is_replayed || (is_at_frontier && !passed.contains(&it.step))
     }
 
     /// Adds a setback if `answer` has the outcome of a child that did not succeed.
@@ -150,9 +194,7 @@ impl Journal {
             (_, AttemptEnd::Panicked(_)) => Some(Fault::Mistake),
             _ => None,
         };
-        // A setback that an earlier attempt got past was dealt with.
-        let is_at_frontier = self.frontier.is_none();
-        let is_open = |it: &Setback| is_at_frontier || !it.is_replayed;
+        let is_open = self.is_open();
         let has_new_outcome =
             self.setbacks.iter().any(|it| it.cause == Cause::Child && !it.is_stale);
         let causes = self.setbacks.blame(origin, message, |it| is_open(it) || it.is_mistake);
@@ -190,10 +232,17 @@ impl Journal {
         let halts =
             fault.is_some() && (self.has_compensations || self.unfinished().next().is_some());
         let has_missed = self.stop == Some(Stop::Deadline) && !self.has_compensations;
-        if (halts || has_missed) && self.steps.contains_key(DEADLINE_STEP) {
-            self.reopen(DEADLINE_STEP.into(), None);
+        if halts || has_missed {
+            self.renew_deadline();
         }
         halts
+    }
+
+    /// Lets the flow set its deadline again when it is retried.
+    pub fn renew_deadline(&mut self) {
+        if self.steps.contains_key(DEADLINE_STEP) {
+            self.reopen(DEADLINE_STEP.into(), None);
+        }
     }
 
     /// Iterates over the steps that began, and whose compensation is not stored.

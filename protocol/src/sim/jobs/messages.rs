@@ -18,6 +18,7 @@ use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::actors::CloseTurn;
 use crate::store::affinity::{Claimed, Route};
+use crate::store::resume::{Events, ReadEvents};
 use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::{
     Cancel, ClaimDue, ClaimsOf, Finish, HandlersOf, Holdings, Insert, Inserted, Leases, Lookup,
@@ -146,6 +147,8 @@ pub enum ToHandler {
 pub enum Reply {
     /// To the read of its steps.
     Flow(StoredFlow),
+    /// To the read of the events that it has missed.
+    Events(Events),
     /// To a step.
     Saved(Saved),
     /// To the end of its run.
@@ -225,6 +228,8 @@ pub enum Call {
     /// By a flow, as its request with this number.
     ReadFlow(Serial, usize, ReadFlow),
     /// By a flow, as its request with this number.
+    ReadEvents(Serial, usize, ReadEvents),
+    /// By a flow, as its request with this number.
     Continue(Serial, usize, Continue),
     /// By nobody who awaits the answer.
     Release(Release),
@@ -276,6 +281,7 @@ impl Call {
             | Self::Finish(..)
             | Self::Unstart(..)
             | Self::ReadFlow(..)
+            | Self::ReadEvents(..)
             | Self::Continue(..)
             | Self::Step(..) => Part::Executor,
             Self::Release(_) => Part::Outside,

@@ -42,7 +42,7 @@ pub(super) async fn handle(attempt: &Attempt, script: &Script) -> AttemptEnd {
         Ending::Fail => AttemptEnd::Permanent("never".into()),
         Ending::Continue(next) => {
             let step = Step { attempt, name: "(continue)", kind: Kind::Continue };
-            step.reach().await;
+            step.reach(None).await;
             step.stop(Stop::Continue(arguments(0, next))).await
         }
     }
@@ -79,7 +79,12 @@ impl Step<'_> {
     /// Returns the result of the step, or the message of its handled failure.
     async fn run(self, op: &Op) -> Result<Arc<str>, AttemptEnd> {
         let job = &self.attempt.job;
-        let value = match (self.reach().await, op) {
+        let source = match op {
+            Op::Receive { .. } => Some(Source("signal go".into())),
+            Op::Await(step) => Some(Source::of_step(step, Tie::Attached)),
+            _ => None,
+        };
+        let value = match (self.reach(source.clone()).await, op) {
             (Found::Result(json), _) => json,
             (Found::Failure(failure, _), _) => return Ok(failure.message.into()),
             (Found::Sleep(left), _) => {
@@ -105,22 +110,21 @@ impl Step<'_> {
             }
             (_, Op::Compensate(act)) => self.save(Tie::Undo, &[*act]).await,
             (_, Op::Start(acts)) => self.save(Tie::Attached, acts).await,
-            (_, Op::Receive { .. }) => {
-                self.wait(Source("signal go".into()), Some(TIMEOUT_MS)).await
-            }
-            (_, Op::Await(step)) => self.wait(Source::of_step(step, Tie::Attached), None).await,
+            (_, Op::Receive { .. }) => self.wait(source.as_slice(), Some(TIMEOUT_MS)).await,
+            (_, Op::Await(_)) => self.wait(source.as_slice(), None).await,
         };
         self.attempt.journal().pass(self.name);
         Ok(value)
     }
 
     /// Returns when the step has something to replay, or may begin.
-    async fn reach(&self) -> Found {
+    async fn reach(&self, source: Option<Source>) -> Found {
         let Self { attempt, name, kind } = *self;
         attempt
             .journal()
             .enter(attempt.now(), name, kind, Vec::new(), true)
             .expect("a valid script");
+        attempt.journal().expect(name, Vec::from_iter(source), 0);
         self.turn().await;
         let found = attempt.journal().take(attempt.now(), name, kind).expect("a valid script");
         if matches!(found, Found::New | Found::Sleep(_)) {
@@ -198,10 +202,10 @@ impl Step<'_> {
         result
     }
 
-    async fn wait(&self, source: Source, timeout_ms: Option<u64>) -> Arc<str> {
+    async fn wait(&self, sources: &[Source], timeout_ms: Option<u64>) -> Arc<str> {
         self.attempt.has_hints.set(true);
         loop {
-            let (sources, room) = (vec![source.clone()], self.attempt.journal().room());
+            let (sources, room) = (sources.to_vec(), self.attempt.journal().room());
             self.attempt.journal().branches.poll(self.name, &sources);
             match self.send(self.request(StepValue::Wait { sources, timeout_ms, room })).await {
                 Saved::Answered(answer) => return answer,

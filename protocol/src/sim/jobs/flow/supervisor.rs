@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::attempt::{Action, Attempt, until};
 use super::script::Script;
 use super::steps::handle;
-use crate::flow::{Idle, Next, Origin, Sight, Stay, Stop};
+use crate::flow::{Idle, Next, Origin, Question, Sight, Stay, Stop};
 use crate::job::{AttemptEnd, Disposition, RetryPolicy};
 use crate::jobs::executor::Input;
 use crate::sim::jobs::messages::{Call, Reply};
@@ -68,19 +68,24 @@ async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
         let settled = poll_fn(|task| {
             loop {
                 if let Poll::Ready(end) = handler.as_mut().poll(task) {
-                    return Poll::Ready(Some(end));
+                    return Poll::Ready(Err(end));
                 }
-                let next = attempt.journal().branches.advance();
+                let next = attempt.journal().branches.advance(attempt.now());
                 match next {
                     Next::Busy if !rouse(attempt, true) => return Poll::Pending,
                     Next::Busy | Next::Release(_) => {}
-                    Next::Stop => return Poll::Ready(attempt.journal().stopped().map(Stop::end)),
-                    Next::Idle => return Poll::Ready(None),
+                    next => return Poll::Ready(Ok(next)),
                 }
             }
         });
-        if let Some(end) = settled.await {
-            return end;
+        match settled.await {
+            Err(end) => return end,
+            Ok(Next::Stop) => return attempt.journal().stopped().expect("it has a reason").end(),
+            Ok(Next::Ask(question)) => {
+                read_events(attempt, question).await;
+                continue;
+            }
+            Ok(_) => {}
         }
         let is_stopping = attempt.is_cancelled.get();
         let idle = Idle {
@@ -95,6 +100,14 @@ async fn supervise(attempt: &Attempt, script: &Script) -> AttemptEnd {
             _ => return attempt.journal().branches.suspend(attempt.now(), attempt.now(), idle).0,
         }
     }
+}
+
+async fn read_events(attempt: &Attempt, question: Question) {
+    let request = question.request(attempt.job.spec.id);
+    let reply =
+        attempt.reply(attempt.send(|nth| Call::ReadEvents(attempt.serial, nth, request))).await;
+    let events = |it| if let Reply::Events(events) = it { events } else { unreachable!() };
+    attempt.journal().learn(question, reply.map(events));
 }
 
 /// Returns `true` if a sleep or a wait goes on, and otherwise sets the timer for the next one.

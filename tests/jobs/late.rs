@@ -1,0 +1,280 @@
+//! Flows that run again later than they should, or in other circumstances than before.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::{try_join, try_join_all};
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{SendSignal, Signal};
+use meshwork_test_support::wait::eventually;
+use serde::{Deserialize, Serialize};
+
+use crate::flows::{PaidInWords, log, step};
+use crate::waits::{Flow, HOUR, Log, Paid, node, note, result, shared_store, start};
+
+#[derive(Serialize, Deserialize)]
+struct Go<const N: usize>;
+
+impl<const N: usize> Signal for Go<N> {
+    const NAME: &'static str = ["a", "b", "c"][N];
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Event {
+    Sleep,
+    SleepUntil,
+    Timeout,
+    Signal,
+    Child,
+}
+
+/// The events of three branches, each with its hour, and the hour after which a branch fails.
+#[derive(Clone, Debug)]
+struct Plan([Vec<(u32, Event)>; 3], u32);
+
+impl Plan {
+    fn new(seed: u64) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut plan = Self(Default::default(), rng.u32(1..=12));
+        for hour in 1..=8 {
+            let branch = &mut plan.0[rng.usize(..3)];
+            let all =
+                [Event::Signal, Event::Child, Event::Sleep, Event::SleepUntil, Event::Timeout];
+            // A timer counts from the moment at which the handler reaches it.
+            branch.push((hour, all[rng.usize(..if branch.is_empty() { 5 } else { 2 })]));
+        }
+        plan
+    }
+
+    async fn run(self, began: SystemTime, cx: JobContext) -> Result<String, JobError> {
+        let mut children = Vec::new();
+        for hour in 0..=8 {
+            let child = note("child").queue("children").run_after(HOUR * hour);
+            children.push(cx.start_child(&format!("child {hour}"), child).await?);
+        }
+        let branch = async |nth: usize| {
+            for &(hour, event) in &self.0[nth] {
+                let (name, limit) = (&format!("event {hour}"), 99 * HOUR);
+                match (event, nth) {
+                    (Event::Sleep, _) => cx.sleep(name, HOUR * hour).await?,
+                    (Event::SleepUntil, _) => cx.sleep_until(name, began + HOUR * hour).await?,
+                    (Event::Timeout, _) => _ = cx.receive::<Paid>(name, HOUR * hour).await?,
+                    (Event::Child, _) => _ = cx.outcome(name, &children[hour as usize]).await?,
+                    (_, 0) => _ = cx.receive::<Go<0>>(name, limit).await?,
+                    (_, 1) => _ = cx.receive::<Go<1>>(name, limit).await?,
+                    _ => _ = cx.receive::<Go<2>>(name, limit).await?,
+                }
+                step(&cx, &format!("{hour}a")).await?;
+                step(&cx, &format!("{hour}b")).await?;
+                if hour == self.1 {
+                    return Err(JobError::permanent("withdrawn"));
+                }
+            }
+            Ok(())
+        };
+        try_join_all((0..3).map(branch)).await.map(|_| "done".into())
+    }
+}
+
+#[actix::test]
+async fn a_flow_that_wakes_late_gets_its_events_in_their_order() {
+    for seed in 0..40 {
+        let (plan, began) = (Plan::new(seed), SystemTime::now());
+        let copy = plan.clone();
+        let (test, ticket, log) = start(move |cx| copy.clone().run(began, cx)).await;
+        test.drain().await;
+        for hour in 1..=8 {
+            if u64::from(hour) == 1 + seed % 4 {
+                test.mesh().pause_queue("default").await.unwrap();
+            }
+            test.advance(HOUR);
+            let signal = match plan.0.iter().position(|it| it.contains(&(hour, Event::Signal))) {
+                Some(0) => Some(SendSignal::new(&ticket, &Go::<0>)),
+                Some(1) => Some(SendSignal::new(&ticket, &Go::<1>)),
+                other => other.map(|_| SendSignal::new(&ticket, &Go::<2>)),
+            };
+            if let Some(signal) = signal {
+                assert!(test.mesh().signal(signal).await.is_ok() || hour > plan.1);
+            }
+            test.drain().await;
+        }
+        test.mesh().resume_queue("default").await.unwrap();
+        let end = if plan.1 <= 8 { "withdrawn" } else { "done" };
+        assert_eq!(result(&test, &ticket).await, end, "seed {seed}: {plan:?}");
+        let expected: String = (1..=plan.1.min(8)).map(|hour| format!("{hour}a{hour}b")).collect();
+        assert_eq!(log.take().concat().replace("child", ""), expected, "seed {seed}: {plan:?}");
+    }
+}
+
+#[actix::test]
+async fn a_deadline_is_compared_with_the_event_and_not_with_the_wake() {
+    for event in [Event::Sleep, Event::Timeout, Event::Signal, Event::Child] {
+        for (hours, end) in [(1, "done"), (3, "the deadline of the flow has passed")] {
+            let (test, ticket, _) = start(move |cx: JobContext| async move {
+                cx.deadline(2 * HOUR).await?;
+                let child = note("child").queue("children").run_after(HOUR * hours);
+                let child = cx.start_child("child", child).await?;
+                match event {
+                    Event::Sleep => cx.sleep("event", HOUR * hours).await?,
+                    Event::Timeout => _ = cx.receive::<Go<0>>("event", HOUR * hours).await?,
+                    Event::Signal => _ = cx.receive::<Paid>("event", 99 * HOUR).await?,
+                    _ => _ = cx.outcome("event", &child).await?,
+                }
+                Ok("done".into())
+            })
+            .await;
+            test.drain().await;
+            test.mesh().pause_queue("default").await.unwrap();
+            test.advance(HOUR * hours);
+            test.mesh().signal(SendSignal::new(&ticket, &Paid(1))).await.unwrap();
+            test.drain().await;
+            test.advance(9 * HOUR);
+            test.mesh().resume_queue("default").await.unwrap();
+            assert_eq!(result(&test, &ticket).await, end, "{event:?} after {hours} h");
+        }
+    }
+}
+
+#[actix::test]
+async fn a_failure_stays_handled_once_its_fallback_has_begun() {
+    for (panics, is_joined) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (test, ticket, log) = start(move |cx: JobContext| async move {
+            let card = async { Err::<(), _>(JobError::retry(log(&cx).add("card"))) };
+            let card = cx.step("card", card);
+            if is_joined {
+                drop(tokio::join!(cx.sleep("nap", HOUR), card));
+            } else {
+                drop(card.await);
+            }
+            if log(&cx).add("between") == 2 {
+                assert!(!panics, "a bug");
+                return Err(JobError::retry("no connection"));
+            }
+            let wallet = async {
+                if log(&cx).add("wallet") == 1 { Err("no reply".into()) } else { Ok("paid".into()) }
+            };
+            cx.step("wallet", wallet).await
+        })
+        .await;
+        for _ in 0..4 {
+            test.drain().await;
+            test.advance(HOUR);
+            test.mesh().retry(&ticket).await.unwrap();
+        }
+        assert_eq!(result(&test, &ticket).await, "paid");
+        assert_eq!((log.count("card"), log.count("wallet")), (1, 2), "{panics} {is_joined}");
+    }
+}
+
+#[actix::test]
+async fn an_accepted_signal_that_stops_decoding_halts_a_handler_that_catches_the_error() {
+    for reaction in ["waits again", "fails", "returns"] {
+        let (test, ticket, log) = start(move |cx: JobContext| async move {
+            cx.compensate("refund", note("refund")).await?;
+            for nth in 0.. {
+                let name = format!("paid {nth}");
+                let paid = match log(&cx).count("deployed") {
+                    1 => cx.receive::<PaidInWords>(&name, HOUR).await.map(|it| it.is_some()),
+                    _ => cx.receive::<Paid>(&name, HOUR).await.map(|it| it.is_some()),
+                };
+                match (paid, reaction) {
+                    (Ok(true), _) => break,
+                    (Err(_), "waits again") => {}
+                    (Err(_), "returns") => return Ok("not paid".into()),
+                    _ => return Err(JobError::permanent("not paid")),
+                }
+            }
+            step(&cx, "ship").await?;
+            cx.sleep("nap", HOUR).await.map(|()| "done".into())
+        })
+        .await;
+        test.mesh().signal(SendSignal::new(&ticket, &Paid(1))).await.unwrap();
+        test.drain().await;
+        log.add("deployed");
+        test.advance(HOUR);
+        assert!(test.drain().await.halted.concat().contains("cannot be decoded"), "{reaction}");
+        log.add("deployed");
+        assert_eq!(test.mesh().retry(&ticket).await, Ok(true));
+        assert_eq!(result(&test, &ticket).await, "done");
+        assert_eq!(log.take(), ["ship", "deployed", "deployed"]);
+    }
+}
+
+#[actix::test]
+async fn a_flow_that_a_rollback_has_halted_gets_a_new_deadline() {
+    let store = shared_store();
+    let deploy = async |version| {
+        let flow = async |Flow, cx: JobContext| {
+            cx.deadline(HOUR).await?;
+            cx.receive::<Paid>("paid", HOUR).await.map(|_| String::new())
+        };
+        let node = Mesh::builder("a").bind("127.0.0.1:0").store(store.clone());
+        node.job_with(flow, JobOptions::new().version(version)).start().await.unwrap()
+    };
+    let newer = deploy(1).await;
+    let ticket = newer.enqueue(Enqueue::new(&Flow)).await.unwrap();
+    let steps = async |mesh: &Mesh| -> Vec<String> {
+        mesh.steps(ticket.id()).await.unwrap().iter().map(|it| it.name.to_string()).collect()
+    };
+    eventually("it waits", async || steps(&newer).await == ["(deadline)", "paid"]).await;
+    newer.shutdown(HOUR).await;
+    let older = deploy(0).await;
+    older.signal(SendSignal::new(&ticket, &Paid(1))).await.unwrap();
+    eventually("it has no deadline", async || steps(&older).await == ["paid"]).await;
+}
+
+#[actix::test]
+async fn a_drain_stops_a_branch_that_delays_the_next_run() {
+    let (folder, effects) = (meshwork_test_support::folder_in_memory(), Log::default());
+    let start = async || {
+        let node = node("a", &effects, async |cx: JobContext| {
+            if cx.run() == 2 {
+                return Ok("done".into());
+            }
+            let first = async {
+                log(&cx).add("first");
+                cx.shutting_down().await;
+                Ok(())
+            };
+            let work = async {
+                cx.step("first", first).await?;
+                step(&cx, "second").await
+            };
+            Ok(try_join(cx.continue_with(&Flow), work).await?.0)
+        });
+        let store = Store::sqlite(folder.path().join("db"));
+        node.store(store).bind("127.0.0.1:0").start().await.unwrap()
+    };
+    let mesh = start().await;
+    let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
+    eventually("it works", async || effects.count("first") == 1).await;
+    mesh.shutdown(HOUR).await;
+    assert_eq!(effects.take(), ["first"]);
+    assert_eq!(start().await.outcome(&ticket).await, Ok(Outcome::Succeeded("done".into())));
+    assert_eq!(effects.take(), ["second"]);
+}
+
+#[actix::test]
+async fn a_rewind_to_a_step_discards_the_steps_inside_it() {
+    for is_race in [false, true] {
+        let effects = Log::default();
+        let node = node("a", &effects, move |cx: JobContext| async move {
+            step(&cx, "before").await?;
+            let inner = cx.step("courier", step(&cx, "price"));
+            let price = match is_race {
+                true => cx.race("quote", inner, std::future::pending()).await?,
+                false => cx.step("quote", inner).await?,
+            };
+            cx.sleep("nap", Duration::from_secs(1)).await.map(|()| price.to_string())
+        });
+        let test = TestMesh::start(node).await.unwrap();
+        let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+        for from in ["quote", "courier"] {
+            test.drain().await;
+            test.mesh().rewind(&ticket, from).await.unwrap();
+        }
+        test.drain().await;
+        test.advance(HOUR);
+        assert_eq!((result(&test, &ticket).await, effects.count("before")), ("3".into(), 1));
+    }
+}
