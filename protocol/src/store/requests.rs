@@ -70,11 +70,14 @@ impl Insert {
         Self { owner: Owner { node, generation: Generation(0) }, jobs }
     }
 
-    /// Returns `true` if no job has a unique key, a debounce key, prerequisites or inherited options.
-    /// Such an insert depends on no other job's row, so a store can lock limits before it writes.
+    /// Returns `true` if no job has a unique key, a debounce key, prerequisites or, if any is claimed,
+    /// inherited options. Such an insert depends on no other job's row, so a store can lock limits
+    /// before it writes.
     pub fn is_plain(&self) -> bool {
+        let claims = self.jobs.iter().any(|job| job.claim);
         self.jobs.iter().map(|job| &job.spec.terms).all(|it| {
-            it.unique.is_none() && it.debounce.is_none() && it.after.is_none() && !it.inherits.any()
+            let is_alone = it.unique.is_none() && it.debounce.is_none() && it.after.is_none();
+            is_alone && !(claims && it.inherits.any())
         })
     }
 

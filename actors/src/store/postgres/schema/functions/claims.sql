@@ -340,7 +340,9 @@ BEGIN
     IF me.limits_version > 0 THEN
         gating := meshwork.find_backlogs(me, meshwork.begin_gating(pending, memory, request), search.lanes, most);
     END IF;
+    -- Jobs are promoted and unparked even in the lanes that the request excludes.
     IF (search.due_in_ms <= 0 OR gating.served <> '{}') IS NOT TRUE THEN
+        search := meshwork.narrow(search, request);
         highest := meshwork.next_level(search, 32768, true);
     END IF;
     IF NOT is_locked AND (highest.level IS NOT NULL OR search.due_in_ms <= 0 OR gating.served <> '{}') THEN
@@ -363,12 +365,12 @@ BEGIN
             search := step.search;
         END IF;
     END IF;
-    IF request ?| '{handlers, queues, skipped}' THEN
+    IF request ? 'queues' THEN
         -- From here on, a queue at its cap counts as paused.
         me.paused := me.paused || ARRAY(SELECT jsonb_array_elements_text(request -> 'queues'));
-        search := meshwork.exclude(search, request);
     END IF;
-    IF search.due_in_ms <= 0 OR gating.served <> '{}' OR request ?| '{handlers, queues}' THEN
+    IF highest.nths IS NULL THEN
+        search := meshwork.narrow(search, request);
         highest := meshwork.next_level(search, 32768, true);
     END IF;
     claim := ROW(search, coalesce(memory -> 'cursors', '{}'), jobs, NULL, false, gating);
@@ -409,7 +411,7 @@ DECLARE
     search meshwork.search;
 BEGIN
     -- Only a search notices that it needs floors.
-    IF claims % 64 > 0 AND (request -> 'max')::integer > 1 AND NOT (memory ? 'floors' OR request ?| '{handlers, queues, skipped}') THEN
+    IF claims % 64 > 0 AND (request -> 'max')::integer > 1 AND NOT (memory ? 'floors' OR request ?| '{queues, skipped}') THEN
         SELECT s.id, s.ctid, s.handler INTO next FROM meshwork.job_states s
         WHERE s.id = (
             SELECT n.id FROM meshwork.job_states f CROSS JOIN LATERAL (
@@ -425,6 +427,7 @@ BEGIN
     IF FOUND THEN
         search := meshwork.begin_search(me, NULL);
         IF next.handler = ANY (search.lanes) AND (search.due_in_ms <= 0) IS NOT TRUE AND NOT meshwork.is_untidy(me, NULL)
+            AND (request -> 'handlers' ? search.handlers[array_position(search.lanes, next.handler)]) IS NOT TRUE
             AND (me.limits_version = 0 OR NOT meshwork.has_wakes())
         THEN
             jobs := meshwork.claim_locked(

@@ -53,27 +53,27 @@ CREATE OR REPLACE FUNCTION meshwork.try_slot(tenant text, key text) RETURNS bool
     SELECT pg_try_advisory_xact_lock(1296388936, hashtext(tenant || ' ' || key) & 1023)
 $$;
 
--- Decides what is next for an actor whose first stored message is `turn.first`, as in `opened`. It may also be
--- 'claimable', or 'unsettled' if the key has no front yet.
-CREATE OR REPLACE FUNCTION meshwork.judge_first(me meshwork.caller, turn record, handlers text[], queues text[], OUT next text, OUT is_followed boolean)
-LANGUAGE plpgsql STABLE AS $$
-BEGIN
+-- Decides what is next for an actor whose first stored message is `first`, as in `opened`. It may also be 'claimable', or
+-- 'unsettled' if the key has no front yet. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.judge_first(
+    me meshwork.caller, handlers text[], queues text[], first uuid, held uuid, held_token bigint, timer bigint[], has_hold boolean, claims boolean
+) RETURNS TABLE (next text, is_followed boolean) LANGUAGE sql STABLE AS $$
     SELECT CASE
         WHEN s.state = {CLAIMED} AND NOT (s.owner = me.node AND (a.is_accepted OR a.is_known)) THEN 'blocked'
-        WHEN turn.timer IS NOT NULL AND NOT turn.has_hold AND NOT meshwork.precedes_timer(s, j, me, turn.timer[1], turn.timer[2]) THEN 'timer'
+        WHEN timer IS NOT NULL AND NOT has_hold AND NOT meshwork.precedes_timer(s, j, me, timer[1], timer[2]) THEN 'timer'
         WHEN s.state = {CLAIMED} THEN CASE WHEN a.is_known THEN 'held' ELSE 'message' END
-        WHEN NOT (turn.may_claim AND a.is_accepted) OR s.handler = 0 OR s.inherits IS NOT NULL
+        WHEN NOT (claims AND a.is_accepted) OR s.handler = 0 OR s.inherits IS NOT NULL
             OR meshwork.is_restricted(me, s.limit_key, s.tenant, s.queue, j.handler) THEN 'blocked'
-        WHEN s.due_by & {BEHIND} = 0 THEN 'claimable' WHEN turn.has_hold THEN 'blocked' ELSE 'unsettled' END,
+        WHEN s.due_by & {BEHIND} = 0 THEN 'claimable' WHEN has_hold THEN 'blocked' ELSE 'unsettled' END,
         EXISTS (
             SELECT FROM meshwork.job_states b
-            WHERE b.tenant = turn.tenant AND b.serial_key = turn.key AND b.state IN ({UNFINISHED}) AND b.due_by & {BEHIND} = {BEHIND}
+            WHERE b.tenant = s.tenant AND b.serial_key = s.serial_key AND b.state IN ({UNFINISHED}) AND b.due_by & {BEHIND} = {BEHIND} OFFSET 0
         )
-    INTO next, is_followed FROM meshwork.job_states s, meshwork.jobs j, LATERAL (
+    FROM meshwork.job_states s, meshwork.jobs j, LATERAL (
         SELECT j.handler = ANY (handlers) AND meshwork.may_claim(s.queue, '{}', queues) AS is_accepted,
-            (s.id = turn.held AND s.token = turn.token) IS TRUE AS is_known
-    ) a WHERE s.id = turn.first AND j.id = turn.first;
-END $$;
+            (s.id = held AND s.token = held_token) IS TRUE AS is_known
+    ) a WHERE s.id = first AND j.id = first OFFSET 0
+$$;
 
 -- Reads the actors in one snapshot. An actor whose front can be claimed is 'blocked' until that is done, and has the job at
 -- its position in `fronts`. `unsettled` has the first jobs of keys without a front, and `postponed` timers to postpone.
@@ -84,12 +84,10 @@ CREATE OR REPLACE FUNCTION meshwork.survey_actors(
 DECLARE
     turn record;
     it meshwork.opened;
-    step record;
     next_job uuid;
 BEGIN
     FOR turn IN
-        SELECT u.*, a.*, t.*, (SELECT f FROM meshwork.first_of_key(u.tenant, u.key) f) AS first,
-            EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = u.tenant AND h.serial_key = u.key OFFSET 0) AS has_hold
+        SELECT u.*, a.*, t.*, k.*, f.*
         FROM json_to_recordset(turns) u(
             tenant text, key text, known bigint, may_claim boolean, most integer, held uuid, token bigint, handler text, queue text, limit_key text
         ) LEFT JOIN LATERAL (
@@ -100,7 +98,10 @@ BEGIN
                 array_agg(t.id) FILTER (WHERE t.owner = me.node AND NOT t.has_fired) AS claimed,
                 min(ARRAY[t.due_ms, t.seq]) FILTER (WHERE t.due_ms <= me.steady_ms AND NOT t.has_fired) AS timer
             FROM (SELECT * FROM meshwork.timers_of(u.tenant, u.key, me.unix_ms, me.steady_ms) ORDER BY seq DESC) t
-        ) t
+        ) t CROSS JOIN LATERAL (
+            SELECT (SELECT f FROM meshwork.first_of_key(u.tenant, u.key) f) AS first,
+                EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = u.tenant AND h.serial_key = u.key OFFSET 0) AS has_hold OFFSET 0
+        ) k LEFT JOIN meshwork.judge_first(me, handlers, queues, k.first, u.held, u.token, t.timer, k.has_hold, u.may_claim) f ON true
     LOOP
         it := ROW(
             coalesce(turn.version, 0), turn.record, turn.timers[:{LISTED_TIMERS_MAX}],
@@ -109,9 +110,8 @@ BEGIN
             turn.handler IS NOT NULL AND meshwork.is_restricted(me, turn.limit_key, turn.tenant, turn.queue, turn.handler)
         )::meshwork.opened;
         IF turn.first IS NOT NULL THEN
-            step := meshwork.judge_first(me, turn, handlers, queues);
-            it.next := step.next;
-            IF step.is_followed AND it.next IN ('held', 'message', 'claimable') THEN
+            it.next := turn.next;
+            IF turn.is_followed AND it.next IN ('held', 'message', 'claimable') THEN
                 SELECT f.jobs, f.are_all AND it.is_complete INTO it.followers, it.is_complete
                 FROM meshwork.followers(me, turn.tenant, turn.key, turn.most, turn.timer) f;
             END IF;

@@ -14,6 +14,9 @@ CREATE OR REPLACE FUNCTION meshwork.post(epoch bigint, lock_ms integer, requests
 DECLARE
     me meshwork.caller := meshwork.identify(epoch, NULL, NULL);
     settings text := set_config('lock_timeout', lock_ms::text, true) || set_config('meshwork.is_fenced', 'on', true);
+    -- The node that claims children. All requests of a call usually name the same one.
+    owner meshwork.caller;
+    owner_name jsonb;
     it record;
     step record;
     sent record;
@@ -29,7 +32,11 @@ BEGIN
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[]
     ) LOOP
         IF it.token IS NOT NULL OR it.finished IS NOT NULL THEN
-            step := CASE WHEN it.owner IS NOT NULL THEN meshwork.save_step(meshwork.identify_owner(me, epoch, it.owner), it)
+            IF it.owner IS NOT NULL AND (it.owner @> owner_name) IS NOT TRUE THEN
+                owner := meshwork.identify_owner(me, epoch, it.owner);
+                owner_name := it.owner - '{stamp, starts}'::text[];
+            END IF;
+            step := CASE WHEN it.owner IS NOT NULL THEN meshwork.save_step(owner, it)
                 WHEN it.name IS NOT NULL THEN meshwork.save_step(me, it)
                 WHEN it.flow IS NULL THEN meshwork.commit_turn(me, it) ELSE meshwork.continue_flow(me, it) END;
             responses := responses || step.saved::text;

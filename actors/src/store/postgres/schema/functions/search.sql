@@ -93,6 +93,11 @@ BEGIN
     )) IS NOT TRUE;
 END $$;
 
+-- Applies `exclude` if the claim skips anything. The planner inlines this.
+CREATE OR REPLACE FUNCTION meshwork.narrow(search meshwork.search, request jsonb) RETURNS meshwork.search LANGUAGE sql AS $$
+    SELECT CASE WHEN request ?| '{handlers, queues, skipped}' THEN meshwork.exclude(search, request) ELSE search END
+$$;
+
 -- Finds the next priority beyond `beyond` that may have jobs.
 CREATE OR REPLACE FUNCTION meshwork.next_level(search meshwork.search, beyond integer, is_descending boolean)
 RETURNS meshwork.due_level LANGUAGE plpgsql {INDEX_ORDER} AS $$

@@ -121,6 +121,9 @@ WHERE j.seq > current_setting('meshwork.indexed_seq')::bigint AND j.origin = '{T
 DO $$ BEGIN
     IF EXISTS (SELECT FROM pg_settings WHERE name = 'default_toast_compression' AND 'lz4' = ANY (enumvals)) THEN
         EXECUTE 'ALTER TABLE meshwork.states ALTER COLUMN record SET COMPRESSION lz4';
+        -- A signal is compressed twice on its way to the handler.
+        EXECUTE 'ALTER TABLE meshwork.mail ALTER COLUMN payload SET COMPRESSION lz4';
+        EXECUTE 'ALTER TABLE meshwork.steps ALTER COLUMN result SET COMPRESSION lz4';
     ELSE
         ALTER TABLE meshwork.states ALTER COLUMN record SET STORAGE EXTERNAL;
     END IF;
