@@ -292,6 +292,7 @@ pub use meshwork_protocol::store::mesh_limits::{
 };
 pub use meshwork_protocol::store::nodes::{NodeState, NodeStatus, QueueRates};
 pub use meshwork_protocol::store::retention::Retention;
+pub use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
 pub use meshwork_protocol::store::rules::Charges;
 pub use meshwork_protocol::store::search::{
     BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,

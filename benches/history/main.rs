@@ -112,6 +112,8 @@ async fn turn(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 
     let p99 = p99_ms(&cluster).await;
     node.shutdown(Duration::ZERO).await;
     cluster.stop().await;
+    // The nodes of the next turn would follow the stored period.
+    pruner(db, 0).await.shutdown(Duration::ZERO).await;
     [rate, cpu_us, p99]
 }
 

@@ -96,6 +96,7 @@ pub(crate) enum Command {
     Actors(crate::cli::jobs::actors::ActorsArgs),
     Singletons(crate::cli::jobs::singletons::SingletonsArgs),
     Prune(PruneArgs),
+    Retention(crate::cli::jobs::retention::RetentionArgs),
     Queues(QueuesArgs),
     Pause(PauseArgs),
     Resume(ResumeArgs),

@@ -1,5 +1,7 @@
 //! The methods of [`Client`] that look up and change jobs, queues and limits.
 
+use std::time::Duration;
+
 use futures_util::stream::BoxStream;
 use meshwork_actors::admin::{Admin, LimitError, QueueError, RewindError};
 use meshwork_actors::jobs::enqueue::{Enqueue, Job, Ticket};
@@ -7,6 +9,7 @@ use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::{JobId, NodeId, QueueName, Tenant};
 use meshwork_protocol::store::mesh_limits::{Limit, LimitStatus, LimitTarget};
+use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
 use meshwork_protocol::store::{
     BulkAction, Counts, JobDetails, JobQuery, JobRow, NodeStatus, QueueStatus, SearchCursor,
     SearchPage, StepRecord, StoreError,
@@ -180,6 +183,25 @@ impl Client {
     /// Lists the mesh-wide limits with their current use and backlog, sorted by scope and pattern.
     pub async fn limits(&self) -> Result<Vec<LimitStatus>, StoreError> {
         self.admin()?.limits(None).await
+    }
+
+    /// Sets how long some finished jobs are kept. Returns `false` if exactly this rule was set already.
+    pub async fn set_retention(
+        &self,
+        selector: &str,
+        age: impl Into<Option<Duration>>,
+    ) -> Result<bool, RetentionError> {
+        self.admin()?.set_retention(selector, age.into()).await
+    }
+
+    /// Removes the retention rule with this selector. Returns `false` if none was stored.
+    pub async fn remove_retention(&self, selector: &str) -> Result<bool, RetentionError> {
+        self.admin()?.remove_retention(selector).await
+    }
+
+    /// Lists the retention rules of the mesh, sorted by selector.
+    pub async fn retention(&self) -> Result<Vec<RetentionStatus>, StoreError> {
+        self.admin()?.retention().await
     }
 
     pub(super) fn admin(&self) -> Result<Admin<'_>, StoreError> {

@@ -914,8 +914,8 @@ impl MeshBuilder {
     /// Sets how long finished jobs stay in the store. Defaults to 7 days for succeeded and
     /// cancelled jobs, and 30 days for dead jobs.
     ///
-    /// One node deletes old jobs for the whole mesh, in small batches and according to its own
-    /// setting, so use the same value on every node.
+    /// The node stores all three periods for the whole mesh, and they stay if it later starts without
+    /// them. While nodes disagree, the longer period applies. [`Mesh::set_retention`] takes precedence.
     ///
     /// # Examples
     ///
@@ -928,14 +928,16 @@ impl MeshBuilder {
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
     /// ```
     pub fn retention(mut self, retention: Retention) -> Self {
-        self.config.retention = retention;
+        let Retention { succeeded, cancelled, dead, .. } = retention;
+        let periods = [("succeeded", succeeded), ("cancelled", cancelled), ("dead", dead)];
+        self.config.retention = periods.map(|(state, age)| (state.into(), age)).into();
         self
     }
 
     /// Sets all three [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
-    /// They also apply to jobs that have already finished. Set them on every node, even on those without
-    /// the handler, because any node may be the one that deletes jobs.
+    /// They also apply to jobs that have already finished. They stay in the store until
+    /// [`Mesh::remove_retention`] removes them.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
         self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
         self

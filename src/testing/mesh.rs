@@ -21,6 +21,7 @@ use meshwork_protocol::durable::Host;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
 use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
+use meshwork_protocol::store::retention::Retention;
 use meshwork_protocol::store::{
     ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
 };
@@ -142,8 +143,7 @@ impl TestMesh {
 
             ..Config::new(builder.node_id())
         };
-        let kept = &mut builder.config.retention;
-        (kept.succeeded, kept.cancelled, kept.dead) = (None, None, None);
+        let builder = builder.retention(Retention::indefinite());
         let builder = builder.isolated().placement(Placement::default().tenant_arbiters(1));
         let (mesh, mut runners) = builder.launch_on_own_thread().await?;
         runners.extensions =

@@ -7,6 +7,7 @@ mod admin;
 mod circles;
 mod docs;
 mod flows;
+mod growth;
 mod imports;
 mod pass_layout;
 mod public_api;

@@ -13,6 +13,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 #[test]
+fn retention_rules_are_managed_and_bind_prune() {
+    meshwork_test_support::cli::retention::manage_retention(&[]);
+}
+
+#[test]
 fn limits_are_set_listed_and_removed() {
     meshwork_test_support::cli::limits::manage_limits(&[]);
 }

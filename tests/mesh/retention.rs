@@ -10,6 +10,16 @@ use meshwork_test_support::wait::eventually;
 
 #[actix::test]
 async fn rules_delete_sooner_and_keep_longer_than_the_default() {
+    prune_under_rules(None).await;
+}
+
+#[actix::test]
+async fn a_node_without_rules_follows_the_stored_ones() {
+    tokio::join!(prune_under_rules(Some("b")), prune_under_rules(Some("c")));
+}
+
+/// Starts the node `b` with rules. A `successor` without rules replaces it before any job is old.
+async fn prune_under_rules(successor: Option<&str>) {
     let t = Subject::sqlite();
     let (store, clock) = (t.store.clone(), &t.clock);
     let [a] = register(&store, ["a"]).await;
@@ -28,13 +38,21 @@ async fn rules_delete_sooner_and_keep_longer_than_the_default() {
         finish(&store, numbers.map(|n| succeeded(n, 1)).collect()).await;
         clock.advance(Duration::from_secs(1));
     }
-    clock.advance(Duration::from_secs(8 * 86_400));
+    let age_jobs = || clock.advance(Duration::from_secs(8 * 86_400));
+    if successor.is_none() {
+        age_jobs();
+    }
 
     let node = Mesh::builder("b")
-        .store(Store::shared(store))
+        .store(Store::shared(store.clone()))
         .queue_retention("audit", Retention::indefinite());
-    let mesh =
+    let mut mesh =
         node.handler_retention("ping", Retention::new().until_delivered()).start().await.unwrap();
+    if let Some(name) = successor {
+        mesh.shutdown(Duration::ZERO).await;
+        age_jobs();
+        mesh = Mesh::builder(name).store(Store::shared(store)).start().await.unwrap();
+    }
     eventually("the last two are deleted", async || {
         mesh.lookup(vec![id(kept), id(kept + 1)]).await.unwrap().is_empty()
     })

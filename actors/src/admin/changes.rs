@@ -4,28 +4,23 @@
 //! The only state of an action is its cursor, so each call can go to another node.
 
 use std::collections::{BTreeSet, HashMap};
-use std::pin::pin;
-use std::time::Duration;
 
-use actix_rt::time::{Instant, sleep, timeout};
+use actix_rt::time::{Instant, sleep};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::bulk::pause_after;
-use meshwork_protocol::store::limits::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX, PRUNE_MAX};
+use meshwork_protocol::store::limits::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::search::{Scanned, Walk};
 use meshwork_protocol::store::waits::Wait;
 use meshwork_protocol::store::{
     BulkAction, BulkProgress, Cancel, CancelUnstarted, Cancelled, CheckReplay, Delete, FoundJob,
-    JobQuery, JobStatus, Prune, ReadBursts, ReadWaits, Replay, RunNow, SearchCursor, Shrink,
-    StoreError, StoreResult,
+    JobQuery, JobStatus, ReadBursts, ReadWaits, Replay, RunNow, SearchCursor, StoreError,
+    StoreResult,
 };
 
 use super::Admin;
 use crate::jobs::messages::CancelJobs;
-
-/// The pause between two steps of pruning, in which nodes can use the store.
-const PRUNE_PAUSE: Duration = Duration::from_millis(5);
 
 const CHANGING: &str = "it was being changed by another request; try again";
 
@@ -169,34 +164,6 @@ impl Admin<'_> {
         }
         jobs.extend(replaced);
         Ok(jobs)
-    }
-
-    /// Deletes the jobs that finished in one of `states` at least `age` ago, and frees their disk space.
-    ///
-    /// The jobs are counted in `removed`, also if a later step fails. If `stop` completes, this returns
-    /// its output after the current step.
-    pub async fn prune<T>(
-        self,
-        states: &[JobState],
-        age: Duration,
-        removed: &mut usize,
-        stop: impl Future<Output = T>,
-    ) -> StoreResult<Option<T>> {
-        let (mut states, mut is_shrinking, mut stop) = (states, false, pin!(stop));
-        while is_shrinking || !states.is_empty() {
-            if let (false, [state, rest @ ..]) = (is_shrinking, states) {
-                let step = self.store.call(Prune { state: *state, age, max: PRUNE_MAX }).await?;
-                *removed += step;
-                if step < PRUNE_MAX {
-                    states = rest;
-                }
-            }
-            is_shrinking = self.store.call(Shrink).await?;
-            if let Ok(reason) = timeout(PRUNE_PAUSE, &mut stop).await {
-                return Ok(Some(reason));
-            }
-        }
-        Ok(None)
     }
 
     /// Returns why `action` has left each of `jobs` alone. Unknown jobs are omitted.

@@ -8,7 +8,9 @@ mod actors;
 mod changes;
 mod controls;
 mod flows;
+mod prune;
 mod reads;
+mod retention;
 mod retries;
 mod rewinds;
 mod search;
@@ -18,6 +20,7 @@ use actix::Recipient;
 
 pub use self::changes::Skipped;
 pub use self::controls::{LimitError, QueueError};
+pub use self::prune::{Pruned, Pruning};
 pub use self::reads::{Inspection, Listed};
 pub use self::retries::{Retried, Retry};
 pub use self::rewinds::RewindError;

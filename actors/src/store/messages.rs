@@ -17,7 +17,7 @@ use meshwork_protocol::store::census::{
 use meshwork_protocol::store::kin::ReadKin;
 use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::nodes::{
-    CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
+    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::resume::ResumeFlow;
@@ -163,6 +163,7 @@ store_handle! {
     write_report: WriteReport,
     list_nodes: ListNodes,
     list_crashed: ListCrashed,
+    forget_nodes: ForgetNodes,
     list_ended: ListEnded,
     read_clock: ReadClock,
     prune_listed: PruneListed,

@@ -289,6 +289,16 @@ pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 /// The maximum number of retention rules. Each job of a sweep is compared with all of them.
 pub const RETENTION_RULES_MAX: usize = 768;
 
+/// How long the retention settings of a node still count after it has left. A restart must not give a node
+/// with a shorter period the chance to delete jobs.
+pub const DECLARATION_KEPT: Duration = Duration::from_secs(300);
+
+/// The swaps that a change of retention rules may lose. Each loss is another node's success.
+pub const RETENTION_TRIES_MAX: usize = 256;
+
+/// How long the row of a departed node is kept at least. Its generation fences a process that was only frozen.
+pub const DEPARTED_KEPT: Duration = Duration::from_secs(7 * 86_400);
+
 /// The number of jobs that one step of a sweep reads. Reading is much cheaper than deleting.
 pub const SWEEP_MAX: usize = 4 * PRUNE_MAX;
 

@@ -38,6 +38,7 @@ pub mod replay;
 pub mod requests;
 pub mod resume;
 pub mod retention;
+pub mod retention_policy;
 pub mod retention_rules;
 pub mod roster;
 pub mod rules;
@@ -57,7 +58,8 @@ pub use clock::StoreTime;
 pub use error::{StoreError, StoreResult};
 pub use mesh_limits::{ListLimits, SetLimit};
 pub use nodes::{
-    ListCrashed, ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain, WriteReport,
+    ForgetNodes, ListCrashed, ListNodes, NodeRow, NodeState, NodeStatus, QueueRates, RequestDrain,
+    WriteReport,
 };
 pub use operator::*;
 pub use prerequisites::{PrerequisitePage, ReadPrerequisites};

@@ -48,6 +48,17 @@ impl Request for ListCrashed {
     type Response = Vec<NodeId>;
 }
 
+/// Deletes the nodes whose lease has ended and was last renewed at least
+/// [`DEPARTED_KEPT`](super::limits::DEPARTED_KEPT) ago, unless a job or a handler's defaults name them.
+/// If there are such nodes, it reads all jobs.
+#[derive(Clone, Copy, Debug)]
+pub struct ForgetNodes;
+
+impl Request for ForgetNodes {
+    /// The number of deleted nodes.
+    type Response = usize;
+}
+
 /// Fails if the store has recently refused this node's writes although it answers reads, as
 /// PostgreSQL does with a full disk. This writes nothing itself.
 #[derive(Clone, Copy, Debug)]

@@ -11,7 +11,7 @@ use super::limits::{
 };
 use super::operator::Prune;
 use super::retention_rules::{
-    EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope, message_age,
+    EndedJob, ListEnded, PruneListed, RetentionRule, RuleScope, message_age, rule_for,
 };
 use crate::id::JobId;
 use crate::job::JobState;
@@ -103,7 +103,7 @@ impl Retention {
         self.by_state().into_iter().filter_map(|(state, age)| Some((state, age?)))
     }
 
-    fn by_state(&self) -> [(JobState, Option<Duration>); 3] {
+    pub(super) fn by_state(&self) -> [(JobState, Option<Duration>); 3] {
         [
             (JobState::Succeeded, self.succeeded),
             (JobState::Cancelled, self.cancelled),
@@ -128,7 +128,6 @@ pub struct Pruner {
     states: Vec<StateProgress>,
     paused_until: Instant,
     begins_small: bool,
-    /// In the order of rising precedence.
     rules: Vec<RetentionRule>,
 }
 
@@ -157,8 +156,7 @@ struct Sweep {
 
 impl Pruner {
     /// Creates a pruner whose first step is due at `start`.
-    pub fn new(retention: Retention, mut rules: Vec<RetentionRule>, start: Instant) -> Self {
-        rules.sort_by_key(|rule| rule.scope);
+    pub fn new(retention: Retention, rules: Vec<RetentionRule>, start: Instant) -> Self {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
@@ -192,6 +190,11 @@ impl Pruner {
         Self { begins_small, ..self }
     }
 
+    /// Starts over with other periods, which also apply to the jobs that a sweep has passed.
+    pub fn restart(&mut self, retention: Retention, rules: Vec<RetentionRule>, now: Instant) {
+        *self = Self::new(retention, rules, now).begins_small(self.begins_small);
+    }
+
     /// Returns the request that replaces the next step if that must not delete every job.
     ///
     /// Delete the [`expired`](Self::expired) jobs of its response, and then call [`swept`](Self::swept).
@@ -211,8 +214,7 @@ impl Pruner {
             return Vec::new();
         };
         let is_expired = |job: &&EndedJob| {
-            let rule =
-                self.rules.iter().rfind(|rule| rule.state == step.state && rule.matches(job));
+            let rule = rule_for(&self.rules, step.state, job);
             rule.map_or(sweep.deletes_others, |rule| rule.age.is_some_and(|age| age <= step.age))
         };
         let mut jobs: Vec<_> = listed.iter().filter(is_expired).map(|job| job.id).collect();

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::clock::StoreTime;
-use super::limits::MESSAGE_KEPT;
+use super::limits::{MESSAGE_KEPT, RETENTION_MIN};
 use super::requests::Request;
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::JobState;
@@ -41,12 +41,71 @@ pub struct RetentionRule {
 }
 
 impl RetentionRule {
-    pub(super) fn matches(&self, job: &EndedJob) -> bool {
+    /// Returns the rule of a `STATE:SCOPE:NAME`, without an age.
+    pub fn parse(selector: &str) -> Option<Self> {
+        let mut parts = selector.splitn(3, ':').map(str::trim);
+        let state = final_state(parts.next()?)?;
+        let scope = match parts.next()? {
+            "queue" => RuleScope::Queue,
+            "handler" => RuleScope::Handler,
+            _ => return None,
+        };
+        Some(Self { state, scope, name: parts.next()?.into(), age: None })
+    }
+
+    /// Returns the `STATE:SCOPE:NAME` of the rule.
+    pub fn selector(&self) -> String {
+        let scope = if self.scope == RuleScope::Queue { "queue" } else { "handler" };
+        format!("{}:{scope}:{}", self.state, self.name)
+    }
+
+    fn matches(&self, job: &EndedJob) -> bool {
         match self.scope {
             RuleScope::Queue => self.name == job.queue.as_str(),
             RuleScope::Handler => self.name == job.handler.as_str(),
         }
     }
+}
+
+/// Returns the rule that applies to a job in `state`.
+pub(super) fn rule_for<'a>(
+    rules: &'a [RetentionRule],
+    state: JobState,
+    job: &EndedJob,
+) -> Option<&'a RetentionRule> {
+    rules
+        .iter()
+        .filter(|rule| rule.state == state && rule.matches(job))
+        .max_by_key(|rule| rule.scope)
+}
+
+/// Returns the final state that has this name.
+pub(super) fn final_state(name: &str) -> Option<JobState> {
+    [JobState::Succeeded, JobState::Cancelled, JobState::Dead]
+        .into_iter()
+        .find(|it| it.name() == name)
+}
+
+/// Validates a rule, and returns its selector without spaces. A state alone selects the jobs without a
+/// rule of their own.
+///
+/// # Errors
+/// Returns what is wrong with the selector or the age.
+pub fn check_rule(selector: &str, age: Option<Duration>) -> Result<String, String> {
+    if let Some(age) = age.filter(|age| *age < RETENTION_MIN) {
+        return Err(format!("the age is {age:?}, must be 1m or more"));
+    }
+    if let Some(state) = final_state(selector.trim()) {
+        return Ok(state.name().into());
+    }
+    let rule = RetentionRule::parse(selector).ok_or(
+        "expected succeeded, cancelled or dead, alone or followed by :queue:NAME or :handler:NAME",
+    )?;
+    HandlerName::new(&rule.name).map_err(|error| error.to_string())?;
+    if rule.name.ends_with('*') {
+        return Err("patterns are not supported; give the full name".into());
+    }
+    Ok(rule.selector())
 }
 
 /// Lists the jobs that a [`Prune`](super::Prune) of this state and age would consider, oldest first.

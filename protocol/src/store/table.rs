@@ -106,8 +106,8 @@ pub struct JobTable {
     foretold: BTreeMap<NodeId, LeaseEnd>,
     /// One entry for each lease that has not ended.
     notes: BTreeMap<NodeId, node_notes::NodeNotes>,
-    /// The last renewal of each lease that has ended without a shutdown.
-    crashed: BTreeMap<NodeId, u64>,
+    /// The last renewal of each lease that has ended, and how it ended.
+    departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
     schedules: schedule_rows::ScheduleTable,
     states: BTreeMap<super::turns::StateKey, super::turns::State>,
     /// Counts starts.

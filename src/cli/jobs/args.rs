@@ -312,6 +312,8 @@ pub(crate) struct DeadArgs {
     long_about = "Deletes old finished jobs. The command works in small batches, so nodes can keep \
                   using the database. Nodes also prune automatically: by default, succeeded and \
                   cancelled jobs after 7 days, and dead jobs after 30 days.\n\n\
+                  The command overrides the periods that `meshwork retention` lists, but spares \
+                  the jobs that are kept forever.\n\n\
                   A SQLite file shrinks as jobs are deleted.",
     after_help = "Examples:\n  \
                   meshwork prune --older-than 2d                delete succeeded and cancelled\n  \
@@ -331,6 +333,18 @@ pub(crate) struct PruneArgs {
         value_parser = parse_final
     )]
     pub(crate) state: Vec<JobState>,
+
+    /// Count the jobs, and delete nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Also delete the jobs that the retention rules keep forever
+    #[arg(long)]
+    pub(crate) include_forever: bool,
+
+    /// Also delete the nodes that left over 7 days ago and that no job names; this reads all jobs
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) nodes: bool,
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use meshwork::JobId;
-use meshwork_actors::admin::Admin;
+use meshwork_actors::admin::{Admin, Pruned, Pruning};
 use meshwork_actors::store::limits::REWRITE_BYTES_MAX;
 use meshwork_actors::store::sqlite::{Rewrite, make_shrinkable};
 use meshwork_protocol::store::BulkAction;
@@ -69,12 +69,27 @@ pub(super) async fn report(
     Ok(ExitCode::FAILURE)
 }
 
-fn tell_removed(jobs: usize, json: bool) {
-    output::out(&if json {
-        json!({ "removed": jobs }).to_string()
+fn print_pruned(args: &PruneArgs, Pruned { removed, kept }: Pruned, nodes: Option<usize>) {
+    let (mut object, mut text) = if args.dry_run {
+        (
+            json!({ "removed": 0, "would_remove": removed }),
+            format!("would remove at most: {removed}"),
+        )
     } else {
-        format!("removed: {jobs}")
-    });
+        (json!({ "removed": removed }), format!("removed: {removed}"))
+    };
+    object["kept_forever"] = kept.into();
+    if kept > 0 {
+        text += &format!("\nkept forever: {kept} (--include-forever deletes them)");
+    }
+    if let Some(nodes) = nodes {
+        object["removed_nodes"] = nodes.into();
+        text += &format!("\nremoved nodes: {nodes}");
+    }
+    if args.store.json {
+        text = object.to_string();
+    }
+    text.lines().for_each(output::out);
 }
 
 /// Deletes old jobs, and returns their disk space.
@@ -83,11 +98,22 @@ pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
     let status = database::ask(args.store.db.as_ref(), async |admin| {
         let mut signals =
             Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
-        let mut removed = 0;
-        let signal = admin.prune(&args.state, args.older_than, &mut removed, signals.next()).await;
-        let signal =
-            signal.map_err(|e| format!("{e}; {removed} jobs were removed before this error"))?;
-        tell_removed(removed, args.store.json);
+        let pruning = Pruning {
+            states: &args.state,
+            age: args.older_than,
+            includes_kept: args.include_forever,
+            is_dry_run: args.dry_run,
+        };
+        let mut counts = Pruned::default();
+        let signal = admin.prune(pruning, &mut counts, signals.next()).await;
+        let removed = if args.dry_run { 0 } else { counts.removed };
+        let failed = |e| format!("{e}; {removed} jobs were removed before this error");
+        let signal = signal.map_err(failed)?;
+        let nodes = match signal {
+            None if args.nodes => Some(admin.prune_nodes().await.map_err(failed)?),
+            _ => None,
+        };
+        print_pruned(args, counts, nodes);
         if let Some(signal) = signal {
             return Ok(ExitCode::from(signals::exit_status(signal)));
         }

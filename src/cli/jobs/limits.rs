@@ -194,7 +194,7 @@ fn describe(limit: Limit) -> String {
 }
 
 /// Formats a period exactly, in the largest unit that divides it.
-fn period(per: Duration) -> String {
+pub(super) fn period(per: Duration) -> String {
     let ms = per.as_millis();
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let (size, unit) =

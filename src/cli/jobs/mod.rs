@@ -20,6 +20,7 @@ pub(crate) mod limits;
 pub(crate) mod list;
 pub(crate) mod nodes;
 pub(crate) mod queues;
+pub(crate) mod retention;
 pub(crate) mod retry;
 pub(crate) mod show;
 pub(crate) mod signal;

@@ -112,8 +112,6 @@ fn out_of_range(what: &'static str, value: usize, min: usize, max: usize) -> Con
 mod tests {
     use std::time::Duration;
 
-    use meshwork_protocol::store::retention::Retention;
-
     use super::*;
 
     fn check(change: impl FnOnce(&mut Config)) -> String {
@@ -145,7 +143,7 @@ mod tests {
         );
         assert_eq!(check(|c| c.slots = 1 << 17), "slots is 131072, must be 0 to 65536");
         assert_eq!(
-            check(|c| c.retention = Retention::new().dead(Duration::from_secs(1))),
+            check(|c| c.retention = [("dead".into(), Some(Duration::from_secs(1)))].into()),
             "retention.dead is 1s, must be 1m or more"
         );
         assert!(check(|c| c.max_steal_batch = 0).starts_with("max_steal_batch is 0"));

@@ -26,7 +26,7 @@ use meshwork_protocol::jobs::deque::DequeConfig;
 use meshwork_protocol::jobs::lease::LeaseConfig;
 use meshwork_protocol::limits::{PASS_NO_WORKER_AFTER, PASS_ORPHANS_AFTER};
 use meshwork_protocol::membership::config::SwimConfig;
-use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::retention_policy::Declared;
 use meshwork_protocol::store::retention_rules::RetentionRule;
 use meshwork_protocol::tags::{Tags, TagsError};
 use meshwork_protocol::transport::keyring::{Encryption, Key, KeyringError};
@@ -71,7 +71,8 @@ pub(crate) struct Config {
     pub(crate) stall_limit: Duration,
     pub(crate) cancel_grace: Duration,
     pub(crate) drain_limit: Duration,
-    pub(crate) retention: Retention,
+    /// The periods that were given, by the name of their state.
+    pub(crate) retention: Declared,
     pub(crate) retention_rules: Vec<RetentionRule>,
     pub(crate) of_passes: PassSettings,
     pub(crate) swim: SwimConfig,
@@ -133,7 +134,7 @@ impl Config {
             stall_limit: Duration::from_secs(60),
             cancel_grace: Duration::from_secs(5),
             drain_limit: Duration::from_secs(30),
-            retention: Retention::default(),
+            retention: Declared::new(),
             retention_rules: Vec::new(),
             of_passes: PassSettings {
                 no_worker_after: PASS_NO_WORKER_AFTER,

@@ -1,28 +1,26 @@
-//! Validates the retention rules of handlers and queues, and reads and writes their selectors.
+//! Validates the retention rules of handlers and queues, and collects the periods that a node declares.
 
-use meshwork_protocol::id::HandlerName;
-use meshwork_protocol::store::limits::{RETENTION_MIN, RETENTION_RULES_MAX};
-use meshwork_protocol::store::retention_rules::{RetentionRule, RuleScope};
+use std::time::Duration;
 
-use crate::node::config::{ConfigError, shown};
+use meshwork_protocol::store::limits::RETENTION_RULES_MAX;
+use meshwork_protocol::store::retention::Retention;
+use meshwork_protocol::store::retention_policy::Declared;
+use meshwork_protocol::store::retention_rules::{RetentionRule, check_rule};
 
-/// Returns the `STATE:SCOPE:NAME` of a rule.
-pub(super) fn selector(RetentionRule { state, scope, name, .. }: &RetentionRule) -> String {
-    format!("{state}:{}:{name}", if *scope == RuleScope::Queue { "queue" } else { "handler" })
+use crate::node::config::{Config, ConfigError, shown};
+
+impl Config {
+    /// Returns the retention periods that were given explicitly.
+    pub(crate) fn declared_retention(&self) -> Declared {
+        let rules = self.retention_rules.iter().map(|rule| (rule.selector(), rule.age));
+        self.retention.clone().into_iter().chain(rules).collect()
+    }
 }
 
-/// Returns the rule of a selector, without an age.
-#[cfg(feature = "settings")]
-pub(super) fn parse(selector: &str) -> Option<RetentionRule> {
-    let mut parts = selector.splitn(3, ':').map(str::trim);
-    let state = parts.next()?;
-    let (state, _) = crate::Retention::new().ages().find(|(it, _)| it.name() == state)?;
-    let scope = match parts.next()? {
-        "queue" => RuleScope::Queue,
-        "handler" => RuleScope::Handler,
-        _ => return None,
-    };
-    Some(RetentionRule { state, scope, name: parts.next()?.into(), age: None })
+/// Returns the period that was given for a state, or else the built-in one.
+pub(super) fn period(config: &Config, state: &str) -> Option<Duration> {
+    let built_in = Retention::new().ages().find(|(it, _)| it.name() == state).map(|(_, age)| age);
+    config.retention.get(state).copied().unwrap_or(built_in)
 }
 
 pub(super) fn check(rules: &[RetentionRule]) -> Result<(), ConfigError> {
@@ -39,19 +37,17 @@ pub(super) fn check(rules: &[RetentionRule]) -> Result<(), ConfigError> {
             (it.state, it.scope, &it.name) == (rule.state, rule.scope, &rule.name)
                 && it.age != rule.age
         };
-        let problem = match (HandlerName::new(&rule.name), rule.age) {
-            (Err(error), _) => error.to_string(),
-            (_, Some(age)) if age < RETENTION_MIN => {
-                format!("the age is {age:?}, must be 1m or more")
-            }
-            _ if rule.name.ends_with('*') => {
-                "patterns are not supported; give the full name".into()
-            }
+        let problem = match check_rule(&rule.selector(), rule.age) {
+            Err(problem) => problem,
+            Ok(trimmed) if trimmed != rule.selector() => "the name must have no spaces".into(),
             _ if rules.iter().any(contradicts) => {
                 "another rule has a different age; remove one".into()
             }
             _ => return Ok(()),
         };
-        Err(ConfigError::Other(format!("retention.rules: `{}`: {problem}", shown(&selector(rule)))))
+        Err(ConfigError::Other(format!(
+            "retention.rules: `{}`: {problem}",
+            shown(&rule.selector())
+        )))
     })
 }

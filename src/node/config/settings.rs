@@ -66,6 +66,8 @@ enum Field {
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
     Queues(fn(&mut Config) -> &mut Vec<String>),
     QueueSlots(fn(&mut Config) -> &mut Vec<(String, usize)>),
+    /// The period of the state with this name.
+    Retention(&'static str),
     RetentionRules,
     Store(fn(&mut Config) -> &mut Store),
     #[cfg(feature = "sqlite")]
@@ -148,6 +150,7 @@ impl Setting {
                 format!("key=value pairs such as zone=eu, up to {TAGS_BYTES_MAX} bytes in total")
             }
             Field::Queues(_) => format!("a list of up to {NODE_QUEUES_MAX} queue names"),
+            Field::Retention(_) => words(&(RETENTION_MIN..=Duration::MAX)),
             Field::RetentionRules => {
                 "rules such as succeeded:handler:ping=1h or dead:queue:mail=none".into()
             }
@@ -202,6 +205,8 @@ impl Setting {
             Field::Number(at, range) => self.within(*at(config), range),
             Field::Limit(at, range) => at(config).map_or(Ok(()), |value| self.within(value, range)),
             Field::Time(at, range) => self.within(*at(config), range),
+            Field::Retention(state) => retention::period(config, state)
+                .map_or(Ok(()), |age| self.within(age, &(RETENTION_MIN..=Duration::MAX))),
             Field::RetentionRules => retention::check(&config.retention_rules),
             Field::OptionalTime(at, range) => {
                 at(config).map_or(Ok(()), |value| self.within(value, range))
@@ -266,6 +271,11 @@ impl Setting {
                 let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
                 *at(config) = names.map(Into::into).collect();
                 queues::served(at(config))?;
+            }
+            Field::Retention(state) => {
+                config
+                    .retention
+                    .insert((*state).into(), is_set.then(|| self.time(text)).transpose()?);
             }
             Field::RetentionRules => {
                 let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
@@ -332,7 +342,7 @@ impl Setting {
             )
         };
         let (selector, age) = text.rsplit_once('=').ok_or_else(wrong)?;
-        let rule = retention::parse(selector).ok_or_else(wrong)?;
+        let rule = RetentionRule::parse(selector).ok_or_else(wrong)?;
         let ages = "a rule with an age such as 7d, `none` or, for succeeded jobs, `delivered`";
         let age = match age.trim() {
             NONE => None,
@@ -417,10 +427,13 @@ impl Field {
                 let tags = at(config).iter().map(|(key, value)| quoted(&format!("{key}={value}")));
                 format!("[{}]", tags.collect::<Vec<_>>().join(", "))
             }
+            Self::Retention(state) => quoted(
+                &retention::period(config, state).map_or_else(|| NONE.into(), |age| age.text()),
+            ),
             Self::RetentionRules => {
                 let text = |rule: &RetentionRule| {
                     let age = rule.age.map_or_else(|| NONE.into(), |age| age.text());
-                    quoted(&format!("{}={age}", retention::selector(rule)))
+                    quoted(&format!("{}={age}", rule.selector()))
                 };
                 format!(
                     "[{}]",
@@ -835,18 +848,18 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         "retention.succeeded",
-        Field::OptionalTime(|c| &mut c.retention.succeeded, RETENTION_MIN..=Duration::MAX),
-        "How long succeeded jobs and their results are kept. `none` keeps them indefinitely. Use \
-         the same value on every node.",
+        Field::Retention("succeeded"),
+        "How long succeeded jobs and their results are kept. `none` keeps them indefinitely. If \
+         unset, the stored period applies.",
     ),
     Setting::new(
         "retention.cancelled",
-        Field::OptionalTime(|c| &mut c.retention.cancelled, RETENTION_MIN..=Duration::MAX),
+        Field::Retention("cancelled"),
         "How long cancelled jobs are kept. `none` keeps them indefinitely.",
     ),
     Setting::new(
         "retention.dead",
-        Field::OptionalTime(|c| &mut c.retention.dead, RETENTION_MIN..=Duration::MAX),
+        Field::Retention("dead"),
         "How long dead jobs are kept for inspection and retry. `none` keeps them indefinitely.",
     ),
     Setting::new(
@@ -854,7 +867,7 @@ static SETTINGS: &[Setting] = &[
         Field::RetentionRules,
         "The periods of single handlers and queues, each as `STATE:handler:NAME=AGE` or \
          `STATE:queue:NAME=AGE`. The age can also be `delivered` or `none`. A handler's rule \
-         takes precedence. Use the same rules on every node.",
+         takes precedence. Omitting a rule does not remove it.",
     ),
     Setting::new(
         "passes.no_worker_after",

@@ -215,7 +215,13 @@ impl Mesh {
         };
         actix_rt::spawn(end.run());
         let mut ended = stopped.clone();
-        let prune = retention::prune(pruner, identity.node.clone(), wired.retention);
+        let prune = retention::prune(
+            pruner,
+            identity.node.clone(),
+            started.retention,
+            store.clone(),
+            wired.retention,
+        );
         let progress = progress::write(started.progress, wired.progress);
         let report = report::publish(started.lease_term, wired.report);
         actix_rt::spawn(async move {

@@ -9,6 +9,7 @@ mod nodes;
 mod overview;
 #[cfg(feature = "web")]
 pub(super) mod reading;
+mod retention;
 pub(super) mod sample;
 #[cfg(feature = "periodic")]
 mod schedules;

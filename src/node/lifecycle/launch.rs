@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meshwork_actors::admin::Admin;
 use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::stage::Codecs;
 use meshwork_actors::jobs::hooks::Hook;
@@ -25,12 +26,14 @@ use meshwork_actors::store::postgres::Transactions;
 use meshwork_protocol::durable::HostConfig;
 use meshwork_protocol::fair::Sharing;
 use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::id::Owner;
 use meshwork_protocol::jobs::lease::LeaseHolder;
 use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
-use meshwork_protocol::store::SetLimit;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::retention::Pruner;
+use meshwork_protocol::store::retention_policy::Declared;
+use meshwork_protocol::store::{Retire, SetLimit};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
 
@@ -138,6 +141,7 @@ pub(crate) struct Started {
     pub(crate) lease_term: Duration,
     /// Decides when finished jobs are deleted.
     pub(crate) pruner: Pruner,
+    pub(crate) retention: Declared,
     /// What users of the handle are told.
     pub(crate) drain_limit: Duration,
     /// Where the reason of its end is told.
@@ -228,6 +232,7 @@ pub(crate) async fn start_actors(
     };
     let slots = u32::try_from(config.slots).unwrap_or(u32::MAX);
     let connector = program.links.connector();
+    let retention = config.declared_retention();
     let registered = async {
         let mesh = start::identify(&store, &config).await?;
         for (target, limit) in std::mem::take(&mut program.limits) {
@@ -242,7 +247,17 @@ pub(crate) async fn start_actors(
             connector.as_ref(),
             &config.store,
         );
-        registered.await.map(|(registered, at)| (mesh, registered, at))
+        let (registered, at) = registered.await?;
+        // Only the holder of a name may replace its declaration.
+        if !retention.is_empty()
+            && let Err(error) =
+                Admin::new(&store, None).declare_retention(&checked.id, &retention).await
+        {
+            let owner = Owner { node: checked.id.clone(), generation: registered.generation };
+            store.call(Retire { owner }).await.unwrap_or_default();
+            return Err(StartError::from(error));
+        }
+        Ok((mesh, registered, at))
     };
     let (mesh, registered, registered_at) = match registered.await {
         Ok(registered) => registered,
@@ -363,7 +378,8 @@ pub(crate) async fn start_actors(
         arbiters,
         stall_limit: config.stall_limit,
         lease_term: config.lease_term,
-        pruner: retention::pruner(config.retention, config.retention_rules, &config.store),
+        pruner: retention::pruner(&config.store),
+        retention,
         drain_limit: config.drain_limit,
     };
     Ok((started, runners))

@@ -3,15 +3,20 @@
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
 //! which deletes at most 512 jobs per request and normally uses a third of the store's time. After
 //! each step it lets the store return the freed disk space, at the same pace, unless it is behind.
+//!
+//! Each step reads the stored rules first. Every node also repeats its declaration once a minute, which
+//! ends a disagreement with a departed node and makes up for lost commits.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
+use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::Clock;
-use meshwork_actors::store::messages::AskStore;
+use meshwork_actors::store::messages::{AskStore, StoreHandle};
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::limits::PRUNE_EVERY;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
-use meshwork_protocol::store::retention_rules::RetentionRule;
+use meshwork_protocol::store::retention_policy::{Declared, Periods, Policy, RetentionStatus};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
@@ -22,24 +27,51 @@ use crate::wiring::node::RetentionRecipients;
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the pruner of a node that starts now.
-pub(crate) fn pruner(retention: Retention, rules: Vec<RetentionRule>, store: &Store) -> Pruner {
-    Pruner::new(retention, rules, Clock.now() + FIRST_AFTER).begins_small(store.is_sqlite())
+pub(crate) fn pruner(store: &Store) -> Pruner {
+    Pruner::new(Retention::default(), Vec::new(), Clock.now() + FIRST_AFTER)
+        .begins_small(store.is_sqlite())
 }
 
-/// Runs until the store has stopped, or nothing is ever removed.
+/// Runs until the store has stopped.
 pub(crate) async fn prune(
     pruner: watch::Sender<Pruner>,
     me: NodeId,
+    declared: Declared,
+    store: StoreHandle,
     recipients: RetentionRecipients,
 ) {
+    let (admin, mut known, mut reported) =
+        (Admin::new(&store, None), Periods::default(), Vec::new());
+    let mut declare_at = Clock.now() + FIRST_AFTER;
     loop {
-        let Some((step, at)) = pruner.borrow().step() else { return };
+        let step = pruner.borrow().step().filter(|(_, at)| *at < declare_at);
+        let at = step.map_or(declare_at, |(_, at)| at);
         actix_rt::time::sleep(at.saturating_since(Clock.now())).await;
-        if recipients.ring.load().owner_of(PRUNE_KEY) != Some(&me) {
+        if step.is_some() && recipients.ring.load().owner_of(PRUNE_KEY) != Some(&me) {
             pruner.send_modify(|it| it.end_round(Clock.now()));
             continue;
         }
-        match run_step(step, &pruner, &recipients).await {
+        let work = async {
+            let periods = if step.is_some() {
+                admin.retention_periods().await?
+            } else {
+                declare_at = Clock.now() + PRUNE_EVERY;
+                let policy = admin.declare_retention(&me, &declared).await?;
+                reported = report_disagreements(&policy, &me, &reported);
+                policy.periods()
+            };
+            if periods != known {
+                tracing::info!(
+                    "following the stored retention rules, which `meshwork retention` lists"
+                );
+                known = periods.clone();
+                pruner.send_modify(|it| it.restart(periods.others, periods.rules, Clock.now()));
+            } else if let Some((step, _)) = step {
+                run_step(step, &pruner, &recipients).await?;
+            }
+            Ok(())
+        };
+        match work.await {
             Ok(()) => {}
             Err(StoreError::Stopped | StoreError::Gone(_)) => return,
             Err(error) => {
@@ -52,6 +84,25 @@ pub(crate) async fn prune(
             }
         }
     }
+}
+
+/// Returns the rules on which this node disagrees with another, and logs those that are not yet `reported`.
+fn report_disagreements(
+    policy: &Policy,
+    me: &NodeId,
+    reported: &[RetentionStatus],
+) -> Vec<RetentionStatus> {
+    let mut rules = policy.list();
+    rules.retain(|rule| rule.is_default && rule.disagreement.contains_key(me));
+    for rule in rules.iter().filter(|rule| reported.iter().all(|it| it.selector != rule.selector)) {
+        tracing::warn!(
+            rule = rule.selector,
+            periods_ms = %serde_json::json!(rule.disagreement),
+            runbook = "docs/RUNBOOK.md#retention-differs",
+            "nodes disagree about a retention period; the longest applies",
+        );
+    }
+    rules
 }
 
 /// Deletes one batch of jobs and frees their space.

@@ -15,6 +15,7 @@ mod flows;
 mod new_job;
 mod outcome;
 mod overview;
+mod retention;
 mod routes;
 mod schedules;
 mod search;

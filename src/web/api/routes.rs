@@ -14,7 +14,8 @@ use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::FILTER;
 use super::{
-    actors, changes, controls, detail, enqueue, flows, outcome, overview, schedules, search,
+    actors, changes, controls, detail, enqueue, flows, outcome, overview, retention, schedules,
+    search,
 };
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
@@ -84,6 +85,9 @@ const ROUTES: &[Route] = routes! {
     GET "/limits" => controls::limits,
     PUT "/limits" body BODY_BYTES_MAX => controls::set_limit,
     DELETE "/limits" [&["scope", "pattern"]] => controls::remove_limit,
+    GET "/retention" => retention::list,
+    PUT "/retention" body BODY_BYTES_MAX => retention::set,
+    DELETE "/retention" [&["selector"]] => retention::remove,
     GET "/schedules" => schedules::list,
     POST "/schedules/{name}/pause" => schedules::pause,
     POST "/schedules/{name}/resume" => schedules::resume,

@@ -53,6 +53,18 @@ pub(super) async fn queues_limits_and_schedules(api: &Api) {
         api.expect(status, "DELETE /limits?scope=key&pattern=partner/*", "").await;
     }
 
+    for (age_ms, status) in [(json!(59_999), 400), (json!(60_000), 200), (json!(null), 200)] {
+        let rule = json!({ "selector": "dead:queue:audit", "age_ms": age_ms });
+        api.expect(status, "PUT /retention", &rule.to_string()).await;
+    }
+    let rule = json!({
+        "selector": "dead:queue:audit", "age_ms": null, "is_default": false, "disagreement": {},
+    });
+    assert_eq!(api.ok("GET /retention").await["rules"][2], rule);
+    for status in [200, 404] {
+        api.expect(status, "DELETE /retention?selector=dead:queue:audit", "").await;
+    }
+
     api.until("GET /schedules", "/schedules/0/name", "new/year").await;
     assert_eq!(api.ok("POST /schedules/new%2Fyear/pause").await["changed"], true);
     assert!(api.ok("GET /schedules").await["schedules"][0]["paused_ms"].is_u64());

@@ -24,6 +24,12 @@ fn jobs_are_stored_listed_cancelled_retried_and_removed() {
 }
 
 #[test]
+fn retention_rules_are_managed_and_bind_prune() {
+    let server = Server::start(false);
+    meshwork_test_support::cli::retention::manage_retention(&["--db", &server.url("postgres")]);
+}
+
+#[test]
 fn limits_are_set_listed_and_removed() {
     let server = Server::start(false);
     manage_limits(&["--db", &server.url("postgres")]);

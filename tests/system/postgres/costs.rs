@@ -249,6 +249,24 @@ async fn round_of_pruning_passes_the_kept_messages_at_most_twice() {
     assert_eq!(SERVER.ask(&t.database(), "SELECT count(*) FROM meshwork.job_states"), "20000");
 }
 
+#[actix::test]
+async fn no_request_reads_the_departed_nodes() {
+    let t = Subject::postgres().await;
+    let departed = "
+        INSERT INTO meshwork.nodes (id, generation, renewed_ms, departed_ms)
+        SELECT 'pod-' || n, 1, n, n FROM generate_series(1, 20000) n; ANALYZE meshwork.nodes";
+    SERVER.ask(&t.database(), departed);
+    do_everything(&t, 0).await;
+    ask(&t.store, Leases).await.unwrap();
+    ask(&t.store, ListNodes).await.unwrap();
+    ask(&t.store, ListCrashed).await.unwrap();
+    SERVER.ask(&t.database(), "SET enable_seqscan = off; SELECT meshwork.has_older_nodes()");
+    let read =
+        "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'nodes'";
+    let read = counted(&t, read).await;
+    assert!(read < 5_000, "read {read} rows, beside 20,000 departed nodes");
+}
+
 /// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
 async fn do_everything(t: &Subject, first: u64) {
     let store = &t.store;

@@ -53,6 +53,7 @@ mod server;
 mod session;
 mod signals;
 mod solo;
+mod stage;
 mod step;
 mod task;
 mod transactions;
@@ -83,7 +84,7 @@ use meshwork_protocol::store::limits::CLAIM_MAX;
 use meshwork_protocol::store::mailbox::{PeekSignals, PostSignal, ReadMailbox};
 use meshwork_protocol::store::mesh_limits::{ListLimits, SetLimit};
 use meshwork_protocol::store::nodes::{
-    CheckWrites, ListCrashed, ListNodes, RequestDrain, WriteReport,
+    CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::resume::ResumeFlow;
@@ -107,7 +108,7 @@ use self::database::Database;
 use self::exchange::Change;
 pub use self::insert::insert;
 pub use self::insert_batch::insert_batch;
-pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to, migration_sql};
+pub use self::migrate::{ConnectError, Migrated, migrate, migrate_to};
 use self::notices::Listener;
 pub use self::options::{
     PASSWORD_VARIABLE, PostgresOptions, SCHEMA_DEFAULT, UrlError, check_schema,
@@ -117,6 +118,7 @@ use self::requests::Pending;
 pub use self::schema::{MIGRATIONS, Migration};
 pub use self::server::{Activity, ServerFacts, Snapshot};
 use self::session::{Role, Session};
+pub use self::stage::migration_sql;
 pub use self::transactions::{CommitError, JobTransaction, Transactions, step_parameter};
 use self::worker::{RequestQueues, Work, Worker};
 use super::limits::{MAILBOX_MAX, TASK_UNITS};
@@ -290,7 +292,7 @@ macro_rules! tasks {
 tasks! {
     // Polling on the bulk connection would keep it open.
     Jobs, Write: ReadSchedules;
-    Bulk, Write: SwapSchedule, Rewind;
+    Bulk, Write: SwapSchedule, Rewind, ForgetNodes;
     Bulk, Write: Scan, ReadHorizon, Describe, RunNow, CancelUnstarted, Delete, ListEnded, PruneListed;
     Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;

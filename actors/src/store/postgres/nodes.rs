@@ -3,7 +3,8 @@
 use actix_rt::time::Instant;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
+use meshwork_protocol::store::limits::DEPARTED_KEPT;
+use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{
     ListNodes, NodeRow, NodeStatus, RequestDrain, StoreResult, WriteReport,
@@ -12,7 +13,7 @@ use tokio_postgres::Row;
 
 use super::link::Link;
 use super::reads::Read;
-use super::rows::{RowError, number, unsigned};
+use super::rows::{RowError, millis, number, unsigned};
 use super::session::{Access, Session};
 use super::step::{Step, step};
 use super::task::Task;
@@ -34,9 +35,34 @@ const LIST: &str = "
     ) r ON true
     WHERE NOT n.reaped ORDER BY n.id";
 const CRASHED: &str = "
-    SELECT id FROM meshwork.nodes
-    WHERE reaped AND generation > 0 AND foretold <> $1 AND abs(renewed_ms - (SELECT meshwork.unix_ms())) < $2
-    ORDER BY id";
+    SELECT id FROM (SELECT * FROM meshwork.nodes WHERE departed_ms > (SELECT meshwork.unix_ms() - $2) OFFSET 0) n
+    WHERE foretold <> $1 AND abs(renewed_ms - (SELECT meshwork.unix_ms())) < $2 ORDER BY id";
+const ALLOW_SCANS: &str = "SELECT set_config('enable_seqscan', 'on', true)";
+/// One snapshot covers all references, because a new row can copy its node from an old one.
+const FORGET: &str = "
+    WITH forgotten AS (
+        DELETE FROM meshwork.nodes n
+        WHERE n.reaped AND n.generation > 0 AND n.seq <> {ANY_NODE} AND n.renewed_ms <= (SELECT meshwork.unix_ms() - $1)
+            AND n.seq NOT IN (SELECT unnest(ARRAY(
+                SELECT unnest(ARRAY[affinity, coalesce(owner, affinity)]) FROM (SELECT DISTINCT affinity, owner FROM meshwork.job_states) s
+                UNION SELECT DISTINCT node FROM meshwork.attempt_errors
+                UNION SELECT node FROM meshwork.handler_defaults
+            )))
+        RETURNING n.seq
+    ),
+    reports AS (DELETE FROM meshwork.node_reports WHERE node = ANY (ARRAY(SELECT seq FROM forgotten)))
+    SELECT 1 FROM forgotten";
+
+impl Task for ForgetNodes {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<usize> {
+        let forget = async |link: &Link| {
+            let rows =
+                link.commit(&[step!(ALLOW_SCANS), step!(FORGET, millis(DEPARTED_KEPT))]).await?;
+            Ok(rows.last().map_or(0, Vec::len))
+        };
+        session.transact(Access::Idempotent, deadline, forget).await
+    }
+}
 
 impl Task for WriteReport {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<()> {

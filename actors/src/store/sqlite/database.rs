@@ -73,7 +73,7 @@ pub(super) struct Database {
     announcements: u64,
 }
 
-/// Seqs of nodes and of handlers by name: rows of these are never removed. Emptied when a transaction is undone,
+/// Seqs of nodes and of handlers by name. Those of nodes last for one transaction. Emptied when a transaction is undone,
 /// since it may have made some of them.
 #[derive(Default)]
 struct Seqs {
@@ -319,6 +319,7 @@ impl Database {
                 has_shrunk: &self.has_shrunk,
                 notices: self.notices.as_ref(),
             };
+            tx.forget_node_seqs();
             execute(self, &tx, batch)?;
             self.run("COMMIT")
         });
@@ -415,6 +416,11 @@ impl Tx<'_> {
         let [unix_ms, steady_ms] =
             [self.now.unix_ms, self.now.steady_ms].map(|it| it.saturating_sub(ms));
         Self { now: StoreTime { unix_ms, steady_ms }, ..*self }
+    }
+
+    /// Empties the cache of nodes, whose rows any process may prune.
+    pub(super) fn forget_node_seqs(&self) {
+        self.seqs.borrow_mut().nodes.clear();
     }
 
     /// The seq of the node's row, if it has one.

@@ -2,7 +2,8 @@
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::store::census::ReadClock;
-use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ListCrashed};
+use meshwork_protocol::store::limits::DEPARTED_KEPT;
+use meshwork_protocol::store::nodes::{CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed};
 use meshwork_protocol::store::rules::LeaseEnd;
 use meshwork_protocol::store::{ListNodes, NodeRow, RequestDrain, WriteReport};
 
@@ -12,11 +13,27 @@ use super::operation::{Operation, Precedence, Reply};
 
 const LIST: &str = "
     SELECT n.id, n.generation, n.slots, n.renewed_ms, n.must_drain, n.foretold, r.reported_ms, r.report
-    FROM nodes n LEFT JOIN node_reports r ON r.node = n.seq
+    FROM nodes n INDEXED BY meshwork_live_nodes LEFT JOIN node_reports r ON r.node = n.seq
     WHERE n.reaped = 0 ORDER BY n.id";
 const CRASHED: &str = "
-    SELECT id FROM nodes
-    WHERE reaped = 1 AND generation > 0 AND foretold <> ?1 AND abs(renewed_ms - ?2) < ?3 ORDER BY id";
+    SELECT id FROM nodes INDEXED BY meshwork_departed_nodes
+    WHERE reaped = 1 AND generation > 0 AND foretold <> ?1 AND renewed_ms > ?2 - ?3 AND renewed_ms < ?2 + ?3
+    ORDER BY id";
+const FORGET: &str = "
+    DELETE FROM nodes WHERE reaped = 1 AND generation > 0 AND renewed_ms <= ?1 AND seq NOT IN (
+        SELECT affinity FROM job_states UNION SELECT owner FROM job_states WHERE owner <> affinity
+        UNION SELECT node FROM attempt_errors UNION SELECT node FROM handler_defaults
+    )";
+
+impl Operation for ForgetNodes {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let until_ms = number(tx.now.unix_ms) - number(DEPARTED_KEPT.as_secs() * 1_000);
+        tx.forget_node_seqs();
+        tx.connection.prepare_cached(FORGET)?.execute([until_ms]).map(Ok)
+    }
+}
 
 impl Operation for WriteReport {
     const PRECEDENCE: Precedence = Precedence::Write;

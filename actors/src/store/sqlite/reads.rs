@@ -106,7 +106,7 @@ impl Operation for Leases {
         tx.connection
             .prepare_cached(
                 "SELECT id, generation, renewals, reaped, gossip, process FROM nodes
-                 WHERE reaped = 0 ORDER BY id",
+                 INDEXED BY meshwork_live_nodes WHERE reaped = 0 ORDER BY id",
             )?
             .query_map([], lease)?
             .collect::<Result<_, _>>()

@@ -75,6 +75,11 @@ DROP INDEX serial_keys;
 CREATE INDEX serial_keys ON job_states (tenant, serial_key, due_by & 2)
     WHERE serial_key IS NOT NULL AND finished_ms IS NULL;
 
+-- No regular request reads the nodes that left long ago.
+CREATE INDEX meshwork_live_nodes ON nodes (id) WHERE reaped = 0;
+CREATE INDEX meshwork_departed_nodes ON nodes (renewed_ms) WHERE reaped = 1;
+CREATE INDEX meshwork_announcers ON nodes (generation) WHERE generation = 0;
+
 -- The rest brings the flows in flight up to date.
 
 -- Waits have received the signals of one name in order. Only a wait has a token, and its result begins with

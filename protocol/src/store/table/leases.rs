@@ -31,10 +31,8 @@ impl JobTable {
         let held: Vec<HeldJob> = held.collect();
         let slots = self.slots.get(node).copied().unwrap_or_default();
         let end = self.foretold.remove(node).unwrap_or(end);
-        if let Some(notes) = self.notes.remove(node)
-            && end != LeaseEnd::Stop
-        {
-            self.crashed.insert(node.clone(), notes.renewed_ms);
+        if let Some(notes) = self.notes.remove(node) {
+            self.departed.insert(node.clone(), (notes.renewed_ms, end));
         }
         let mut reaped = Reaped::default();
         for (seq, orphaned) in seqs.into_iter().zip(self.crash_rule.orphan(end, slots, &held)) {
@@ -85,7 +83,7 @@ impl Apply<Register> for JobTable {
             process: m.process.clone(),
         };
         self.nodes.insert(m.node.clone(), lease);
-        self.crashed.remove(&m.node);
+        self.departed.remove(&m.node);
         if let Some(nodes) = &mut self.registered_since_loss {
             nodes.insert(m.node.clone());
         }

@@ -5,10 +5,12 @@ use crate::id::NodeId;
 use crate::store::census::ReadClock;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
+use crate::store::limits::DEPARTED_KEPT;
 use crate::store::nodes::{
-    CRASH_LISTED_MS, CheckWrites, ListCrashed, ListNodes, NodeRow, NodeStatus, RequestDrain,
-    WriteReport,
+    CRASH_LISTED_MS, CheckWrites, ForgetNodes, ListCrashed, ListNodes, NodeRow, NodeStatus,
+    RequestDrain, WriteReport,
 };
+use crate::store::rules::LeaseEnd;
 
 impl Apply<WriteReport> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &WriteReport) -> StoreResult<()> {
@@ -59,8 +61,31 @@ impl Apply<ReadClock> for JobTable {
 
 impl Apply<ListCrashed> for JobTable {
     fn apply(&mut self, now: StoreTime, ListCrashed: &ListCrashed) -> StoreResult<Vec<NodeId>> {
-        let recent =
-            self.crashed.iter().filter(|(_, ms)| ms.abs_diff(now.unix_ms) < CRASH_LISTED_MS);
+        let recent = self.departed.iter().filter(|(_, (ms, end))| {
+            *end != LeaseEnd::Stop && ms.abs_diff(now.unix_ms) < CRASH_LISTED_MS
+        });
         Ok(recent.map(|(node, _)| node.clone()).collect())
+    }
+}
+
+impl Apply<ForgetNodes> for JobTable {
+    fn apply(&mut self, now: StoreTime, ForgetNodes: &ForgetNodes) -> StoreResult<usize> {
+        let mut unused = self.departed.clone();
+        unused.retain(|_, (ms, _)| {
+            now.unix_ms.saturating_sub(*ms) / 1_000 >= DEPARTED_KEPT.as_secs()
+        });
+        let of_jobs = self.rows.values().flat_map(|row| {
+            row.errors.iter().map(|(error, _)| &error.node).chain(&row.owner).chain([&row.affinity])
+        });
+        for node in of_jobs.chain(self.defaults.values().flatten().map(|(owner, _)| &owner.node)) {
+            unused.remove(node);
+        }
+        for node in unused.keys() {
+            self.departed.remove(node);
+            self.nodes.remove(node);
+            self.handlers.remove(node);
+            self.slots.remove(node);
+        }
+        Ok(unused.len())
     }
 }

@@ -5,6 +5,7 @@ pub mod jobs;
 pub mod limits;
 pub mod nodes;
 pub mod place;
+pub mod retention;
 pub mod retry;
 pub mod schedules;
 pub mod search;

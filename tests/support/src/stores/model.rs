@@ -945,6 +945,11 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
     if parking == Parking::AsTheModel {
         let all = (0..JOBS).map(id).collect();
         assert_eq!(overview(&subject, &all).await, overview(&model, &all).await, "at the end");
+        for t in [&model, &subject] {
+            t.clock.advance(2 * limits::DEPARTED_KEPT);
+        }
+        let forgotten = ask(&model.store, ForgetNodes).await;
+        assert_eq!(ask(&subject.store, ForgetNodes).await, forgotten, "departed nodes");
     }
 }
 

@@ -8,6 +8,7 @@
 //! The files in `migrations` change tables and data, and the effect of a released one is frozen.
 //! The files in `functions` define each function, type, trigger and view once, in its current form.
 //! They are the end of the newest migration, so changing them after a release takes a new one.
+//! The files in `upgrade` surround every migration, and take care of locks, owners and privileges.
 //!
 //! Nodes of the previous release keep working during and after a migration. It therefore only adds
 //! to the tables, and every function that those nodes call keeps its signature. An index on an
@@ -62,11 +63,14 @@ const FLOW_INDEXES: &[(&str, &str)] = &[
     ),
 ];
 
+/// Takes every lock that a script needs, without harm to the sessions that use the tables.
+const LOCK: &str = "DO $$ BEGIN PERFORM meshwork.migration_lock(); END $$;\n";
+
 /// The migrations of this version, in order. `store.version` is the number that have been applied.
 pub const MIGRATIONS: &[Migration] = &[
     Migration::Scripts(&[include_str!("migrations/1.sql")]),
-    Migration::Scripts(&[include_str!("migrations/2.sql")]),
-    Migration::Scripts(&[include_str!("migrations/3.sql")]),
+    Migration::Scripts(&[LOCK, include_str!("migrations/2.sql")]),
+    Migration::Scripts(&[LOCK, include_str!("migrations/3.sql")]),
     Migration::Indexed {
         indexes: FLOW_INDEXES,
         scripts: &[
@@ -74,10 +78,12 @@ pub const MIGRATIONS: &[Migration] = &[
             // A type, and a function in the language SQL, must follow everything that it refers to.
             include_str!("functions/before.sql"),
             include_str!("functions/clock.sql"),
+            include_str!("functions/restore.sql"),
             include_str!("functions/views.sql"),
             include_str!("functions/lanes.sql"),
             include_str!("functions/locks.sql"),
             include_str!("functions/caller.sql"),
+            include_str!("functions/nodes.sql"),
             include_str!("functions/steps.sql"),
             include_str!("functions/limits.sql"),
             include_str!("functions/gates.sql"),
@@ -94,6 +100,7 @@ pub const MIGRATIONS: &[Migration] = &[
             include_str!("functions/waits.sql"),
             include_str!("functions/mailbox.sql"),
             include_str!("functions/signals.sql"),
+            include_str!("functions/serializable_signals.sql"),
             include_str!("functions/family.sql"),
             include_str!("functions/unwinding.sql"),
             include_str!("functions/runs.sql"),

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::future::{pending, ready};
 use std::time::Duration;
 
+use meshwork_actors::admin::{Pruned, Pruning};
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::id::{JobId, Owner};
 use meshwork_protocol::job::{ClaimedJob, Disposition, Due, JobSpec, JobState, Recorded};
@@ -328,11 +329,12 @@ pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject)
     let succeeded =
         (1..=PRUNE_MAX as u64 + 1).map(|n| (spec(n), Disposition::Succeeded("1".into())));
     add_run(&t, &a, succeeded.chain([(spec(0), Disposition::Dead("no".into()))])).await;
-    let (states, age, mut removed) = ([JobState::Succeeded, JobState::Dead], Duration::ZERO, 0);
-    let stopped = t.admin().prune(&states, age, &mut removed, ready("signal")).await;
-    assert_eq!((stopped, removed), (Ok(Some("signal")), PRUNE_MAX));
-    let stopped = t.admin().prune(&states, age, &mut removed, pending::<()>()).await;
-    assert_eq!((stopped, removed), (Ok(None), PRUNE_MAX + 2));
+    let pruning = Pruning { states: &[JobState::Succeeded, JobState::Dead], ..Pruning::default() };
+    let mut counts = Pruned::default();
+    let stopped = t.admin().prune(pruning, &mut counts, ready("signal")).await;
+    assert_eq!((stopped, counts.removed), (Ok(Some("signal")), PRUNE_MAX));
+    let stopped = t.admin().prune(pruning, &mut counts, pending::<()>()).await;
+    assert_eq!((stopped, counts.removed), (Ok(None), PRUNE_MAX + 2));
 }
 
 pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {

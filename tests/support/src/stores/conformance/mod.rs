@@ -29,6 +29,7 @@ mod queues;
 mod reads;
 mod replay;
 mod resume;
+mod retention;
 mod runs;
 mod schedules;
 mod search;
@@ -383,6 +384,11 @@ cases! {
         a_census_finds_unserved_jobs_and_reached_limits,
         a_limit_is_not_blamed_while_its_jobs_wait_for_slots,
         one_reader_of_the_census_row_wins_the_right_to_count,
+    }
+    retention {
+        concurrent_declarations_all_count_until_their_nodes_have_left,
+        pruning_spares_the_jobs_that_are_kept_forever,
+        a_departed_node_is_forgotten_once_nothing_names_it,
     }
     served {
         a_restricted_node_sees_only_its_queues,

@@ -206,7 +206,11 @@ BEGIN
             job, enqueue.key IS NOT NULL, nullif(enqueue.pinned AND enqueue.key = enqueue.serial_key, false),
             CASE WHEN at_ms > unix_ms THEN at_ms ELSE meshwork.after(steady_ms, coalesce(delay_ms, 0)) END,
             0,
-            coalesce((SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node), {ANY_NODE}),
+            -- A node that left over a day ago counts as unknown, because its row may be pruned before this commits.
+            coalesce((
+                SELECT n.seq FROM meshwork.nodes n WHERE enqueue.node <> 'sql' AND n.id = enqueue.node
+                    AND (NOT n.reaped OR n.generation = 0 OR n.renewed_ms > unix_ms - 86400000)
+            ), {ANY_NODE}),
             inherited,
             coalesce(
                 CASE WHEN inherited IS NOT NULL THEN 0 END,

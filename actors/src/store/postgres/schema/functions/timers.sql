@@ -100,8 +100,10 @@ END $$;
 -- Whether a node of schema version 3 has a lease, or had one in the last minute.
 CREATE OR REPLACE FUNCTION meshwork.has_older_nodes() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM FROM meshwork.nodes n
-    WHERE n.generation > coalesce(n.generation_of_4, 0) AND (NOT n.reaped OR n.renewed_ms > meshwork.unix_ms() - 60000) LIMIT 1;
+    PERFORM FROM (
+        SELECT * FROM meshwork.nodes WHERE NOT reaped
+        UNION ALL SELECT * FROM meshwork.nodes WHERE departed_ms > (SELECT meshwork.unix_ms() - 60000)
+    ) n WHERE n.generation > coalesce(n.generation_of_4, 0) LIMIT 1;
     RETURN FOUND;
 END $$;
 

@@ -45,28 +45,14 @@ DO $$ BEGIN
 END $$;
 INSERT INTO meshwork.timers (job, due_ms, due_by, tenant, key)
 SELECT s.id, s.due_ms, s.due_by & {CLOCK_BIT}, j.tenant, j.key FROM meshwork.job_states s JOIN meshwork.jobs j ON j.id = s.id
-WHERE (s.state = {SCHEDULED} OR s.state = {QUEUED} OR s.state = {CLAIMED} OR s.state >= {FAILED}) AND s.has_key AND j.origin = '{TIMER}';
-
--- The new tables get the owner and the grants of `steps`, so that nodes can go on without new grants.
-DO $$
-DECLARE
-    model pg_class := (SELECT c FROM pg_class c WHERE c.oid = 'meshwork.steps'::regclass);
-    name text;
-    it record;
-BEGIN
-    FOREACH name IN ARRAY '{meshwork.holds, meshwork.undo_waits, meshwork.undoers, meshwork.timers}'::text[] LOOP
-        EXECUTE format('ALTER TABLE %s OWNER TO %s', name, model.relowner::regrole);
-        FOR it IN SELECT * FROM aclexplode(model.relacl) LOOP
-            EXECUTE format('GRANT %s ON %s TO %s', it.privilege_type, name, coalesce(nullif(it.grantee, 0)::regrole::text, 'PUBLIC'));
-        END LOOP;
-    END LOOP;
-END $$;
+WHERE (s.state = {SCHEDULED} OR s.state = {QUEUED} OR s.state = {CLAIMED} OR s.state >= {FAILED}) AND s.has_key AND j.origin = '{TIMER}'
+    -- Earlier versions have no timers, and their upgrade holds the locks already.
+    AND (SELECT version FROM meshwork.store) = 3;
 
 -- Gives the flows in flight their holds, and has the compensated ones settled again, which marks and cancels their
 -- descendants. The first pass blocks nobody. The second one has the locks, and reads only what has changed since.
 DO $$
 DECLARE
-    lock_wait CONSTANT text := current_setting('lock_timeout');
     from_ms bigint := 0;
     retried uuid[];
 BEGIN
@@ -79,12 +65,7 @@ BEGIN
     FOR pass IN 1..2 LOOP
         IF pass = 2 THEN
             from_ms := date_part('epoch', now() - interval '1 min') * 1000;
-            -- Requests read `store` first, and `enqueue` locks `job_states` first.
-            LOCK TABLE meshwork.store, meshwork.job_states;
-            -- Whoever still has one of these may be waiting for `job_states`, and should not be the victim of a deadlock.
-            SET LOCAL lock_timeout = 200;
-            LOCK TABLE meshwork.mail, meshwork.steps, meshwork.unsettled, meshwork.nodes;
-            PERFORM set_config('lock_timeout', lock_wait, true);
+            PERFORM meshwork.migration_lock();
         END IF;
         WITH flows AS MATERIALIZED (
             SELECT f.*, s.* FROM (
@@ -140,6 +121,8 @@ ALTER TABLE meshwork.job_states
     ADD COLUMN unwound_token bigint,
     -- The job may have a step with `is_quiet`.
     ADD COLUMN has_quiet_waits boolean,
+    -- The job's mailbox was at least half full when `check_signal` last counted it.
+    ADD COLUMN is_crowded boolean,
     -- Nodes of version 3 would misread the job's steps.
     ADD COLUMN needs_4 boolean;
 
@@ -154,3 +137,12 @@ ALTER TABLE meshwork.mail ADD COLUMN read_by bigint;
 
 -- If set, all that remains to do is to tell the job that this source may be ready.
 ALTER TABLE meshwork.unsettled ADD COLUMN source text COLLATE "C";
+-- The `seq` of a signal of that source which has yet to be checked for repeats.
+ALTER TABLE meshwork.unsettled ADD COLUMN unchecked bigint;
+
+-- The last renewal of a lease that has ended. An index on `renewed_ms` itself would get an entry for every renewal.
+-- Only recent departures are ever looked up.
+ALTER TABLE meshwork.nodes ADD COLUMN departed_ms bigint;
+UPDATE meshwork.nodes SET departed_ms = renewed_ms WHERE reaped AND renewed_ms > date_part('epoch', now() - interval '1 hour') * 1000;
+CREATE INDEX departed_nodes ON meshwork.nodes (departed_ms) WHERE departed_ms IS NOT NULL;
+CREATE INDEX live_nodes ON meshwork.nodes (id) WHERE NOT reaped;

@@ -1,0 +1,108 @@
+//! Deletes finished jobs before their retention period is over, and departed nodes.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::PRUNE_MAX;
+use meshwork_protocol::store::retention_policy::Periods;
+use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
+use meshwork_protocol::store::{ForgetNodes, Prune, Shrink, StoreResult};
+
+use super::Admin;
+
+/// The pause between two steps of pruning, in which nodes can use the store.
+const PRUNE_PAUSE: Duration = Duration::from_millis(5);
+
+/// The jobs that an operator wants to delete.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pruning<'a> {
+    /// Their final states.
+    pub states: &'a [JobState],
+    /// The least time since they finished.
+    pub age: Duration,
+    /// Whether to include those that the retention rules keep forever.
+    pub includes_kept: bool,
+    /// Whether to only count them. That count can include jobs that are still needed.
+    pub is_dry_run: bool,
+}
+
+/// The counts of [`Admin::prune`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pruned {
+    /// The jobs that were deleted, or that a dry run has selected.
+    pub removed: usize,
+    /// The jobs that are old enough, but are kept forever.
+    pub kept: usize,
+}
+
+impl Admin<'_> {
+    /// Deletes finished jobs, and frees their disk space.
+    ///
+    /// The jobs are counted in `counts`, also if a later step fails. If `stop` completes, this returns
+    /// its output after the current step.
+    pub async fn prune<T>(
+        self,
+        pruning: Pruning<'_>,
+        counts: &mut Pruned,
+        stop: impl Future<Output = T>,
+    ) -> StoreResult<Option<T>> {
+        let mut stop = pin!(stop);
+        let states = [JobState::Succeeded, JobState::Cancelled, JobState::Dead].into_iter();
+        for state in states.filter(|it| pruning.states.contains(it)) {
+            let (mut next_ms, mut is_shrinking) = (Some(0), false);
+            while is_shrinking || next_ms.is_some() {
+                if let (false, Some(from_ms)) = (is_shrinking, next_ms) {
+                    next_ms = self.prune_step(pruning, state, from_ms, counts).await?;
+                }
+                is_shrinking = !pruning.is_dry_run && self.store.call(Shrink).await?;
+                if let Ok(reason) = timeout(PRUNE_PAUSE, &mut stop).await {
+                    return Ok(Some(reason));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the completion time at which the next step begins, if one is needed.
+    async fn prune_step(
+        self,
+        pruning: Pruning<'_>,
+        state: JobState,
+        from_ms: u64,
+        counts: &mut Pruned,
+    ) -> StoreResult<Option<u64>> {
+        let (age, max) = (pruning.age, PRUNE_MAX);
+        let periods = if pruning.includes_kept {
+            Periods::default()
+        } else {
+            self.retention_periods().await?
+        };
+        if !pruning.is_dry_run && !periods.keeps_some(state) {
+            let removed = self.store.call(Prune { state, age, max }).await?;
+            counts.removed += removed;
+            return Ok((removed >= max).then_some(from_ms));
+        }
+        let mut listed = self.store.call(ListEnded { state, age, from_ms, max }).await?;
+        // The store starts over if the cursor has passed the present.
+        listed.retain(|job| job.finished_ms >= from_ms);
+        let Some(until_ms) = listed.last().map(|job| job.finished_ms) else { return Ok(None) };
+        let jobs: Vec<_> =
+            listed.iter().filter(|job| !periods.keeps(state, job)).map(|job| job.id).collect();
+        counts.kept += listed.len() - jobs.len();
+        for jobs in jobs.chunks(max) {
+            counts.removed += if pruning.is_dry_run {
+                jobs.len()
+            } else {
+                self.store.call(PruneListed { state, until_ms, jobs: jobs.to_vec() }).await?.len()
+            };
+        }
+        Ok((listed.len() >= max).then_some(until_ms + 1))
+    }
+
+    /// Deletes the nodes that left long ago and that nothing refers to. Returns their number.
+    pub async fn prune_nodes(self) -> StoreResult<usize> {
+        self.store.call(ForgetNodes).await
+    }
+}

@@ -1,0 +1,75 @@
+//! Reads and changes the [retention rules](meshwork_protocol::store::retention_policy) of the mesh.
+
+use std::time::Duration;
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::census::ReadClock;
+use meshwork_protocol::store::limits::RETENTION_TRIES_MAX;
+use meshwork_protocol::store::retention_policy::{
+    Declared, Periods, Policy, RetentionError, RetentionStatus,
+};
+use meshwork_protocol::store::{Leases, StoreError, StoreResult};
+
+use super::Admin;
+
+impl Admin<'_> {
+    /// Lists the retention rules by selector.
+    pub async fn retention(self) -> StoreResult<Vec<RetentionStatus>> {
+        Ok(Policy::decode(&self.state(Policy::key()).await?)?.list())
+    }
+
+    /// Returns the periods that are in force.
+    pub async fn retention_periods(self) -> StoreResult<Periods> {
+        Ok(Policy::decode(&self.state(Policy::key()).await?)?.periods())
+    }
+
+    /// Sets a rule. Returns whether anything changed.
+    pub async fn set_retention(
+        self,
+        selector: &str,
+        age: Option<Duration>,
+    ) -> Result<bool, RetentionError> {
+        self.edit_policy(|policy| policy.set(selector, age)).await
+    }
+
+    /// Removes a rule. Returns whether it existed.
+    pub async fn remove_retention(self, selector: &str) -> Result<bool, RetentionError> {
+        self.edit_policy(|policy| policy.remove(selector)).await
+    }
+
+    /// Stores the periods in the settings of `node`, and returns the resulting policy.
+    pub async fn declare_retention(self, node: &NodeId, periods: &Declared) -> StoreResult<Policy> {
+        let declared =
+            self.edit_policy(|policy| policy.declare(node, periods).map(|()| policy.clone()));
+        declared.await.map_err(|error| match error {
+            RetentionError::Store(error) => error,
+            error => StoreError::Unusable(error.to_string()),
+        })
+    }
+
+    /// Applies `edit` to the stored policy, and writes the result if it differs.
+    async fn edit_policy<T>(
+        self,
+        edit: impl Fn(&mut Policy) -> Result<T, RetentionError>,
+    ) -> Result<T, RetentionError> {
+        for _ in 0..RETENTION_TRIES_MAX {
+            let old = self.state(Policy::key()).await?;
+            let before = Policy::decode(&old)?;
+            let mut policy = before.clone();
+            if policy.has_declarations() {
+                let live =
+                    self.store.call(Leases).await?.into_iter().map(|it| it.owner.node).collect();
+                policy.observe(&live, self.store.call(ReadClock).await?);
+            }
+            let output = edit(&mut policy)?;
+            if policy == before {
+                return Ok(output);
+            }
+            let new = policy.encode(&old, fastrand::i64(..));
+            if self.swap_state(Policy::key(), &old, new).await?.is_ok() {
+                return Ok(output);
+            }
+        }
+        Err(StoreError::Busy("other nodes keep changing the retention rules".into()).into())
+    }
+}

@@ -1,0 +1,49 @@
+//! The routes that list and edit retention rules.
+
+use std::time::Duration;
+
+use meshwork_protocol::store::limits::RETENTION_MIN;
+use meshwork_protocol::store::retention_policy::RetentionError;
+use meshwork_protocol::store::retention_rules::check_rule;
+use serde_json::json;
+
+use super::call::{Call, Reply, ok};
+use super::fields::Fields;
+use crate::web::audit;
+use crate::web::refusal::Refusal;
+
+/// About 285 years, which is within the range of the settings.
+const AGE_MS_MAX: u64 = 9_000_000_000_000;
+
+pub(super) async fn list(call: Call) -> Reply {
+    ok(json!({ "rules": call.page.admin().retention().await? }))
+}
+
+pub(super) async fn set(call: Call) -> Reply {
+    let body = Fields::of_body(&call.body, &["selector", "age_ms"])?;
+    audit::describe(&call.request, body.to_string());
+    let selector = selector(&body)?;
+    let age_ms = body.number("age_ms", RETENTION_MIN.as_secs() * 1_000..=AGE_MS_MAX)?;
+    let set = call.page.admin().set_retention(&selector, age_ms.map(Duration::from_millis)).await;
+    call.changed(set.map_err(refusal)?, format!("the retention of {selector} is set"))
+}
+
+pub(super) async fn remove(call: Call) -> Reply {
+    let selector = selector(&call.query)?;
+    if !call.page.admin().remove_retention(&selector).await.map_err(refusal)? {
+        return Err(Refusal::not_found(format!("no rule for {selector} is stored")));
+    }
+    call.changed(true, format!("the retention rule {selector} was removed"))
+}
+
+fn selector(fields: &Fields) -> Result<String, Refusal> {
+    let text: String = fields.text("selector")?.unwrap_or_default();
+    check_rule(&text, None).map_err(|problem| fields.bad("selector", problem))
+}
+
+fn refusal(error: RetentionError) -> Refusal {
+    match error {
+        RetentionError::Store(error) => error.into(),
+        error => Refusal::bad("selector", error),
+    }
+}
