@@ -181,13 +181,17 @@ pub const MARKS_MAX: usize = 16;
 #[cfg(feature = "postgres")]
 pub const MARKS_KEPT: Duration = Duration::from_secs(30);
 
-/// How long a migration waits for a table before it backs off. Nodes wait behind it meanwhile.
+/// How long a migration waits for its tables before it backs off. Nodes wait behind it meanwhile.
 #[cfg(feature = "postgres")]
-pub const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(1);
+pub const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(2);
+
+/// How often a migration reports the transactions that an index build is waiting for.
+#[cfg(feature = "postgres")]
+pub const MIGRATION_REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// How often a migration tries to lock its tables, which takes about five minutes.
 #[cfg(feature = "postgres")]
-pub const MIGRATION_TRIES_MAX: u32 = 100;
+pub const MIGRATION_TRIES_MAX: u32 = 50;
 
 /// How long a claim or a batch of starts waits for the other under a backlog, so that they share a
 /// round trip. The timer rounds this up to the next millisecond.

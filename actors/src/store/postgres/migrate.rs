@@ -1,19 +1,20 @@
-//! Creates and upgrades the schema, or prints the SQL that does.
+//! Creates and upgrades the schema.
 
-use std::fmt::Write as _;
+use std::pin::pin;
 
 use actix_rt::time::{sleep, timeout};
+use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{AsyncMessage, Client, Error, Row};
 
-use super::connect::{connect, explain};
+use super::connect::{Connection, connect, explain};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
-use crate::store::limits::{BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_TRIES_MAX, RECONNECT_PAUSE};
-
-/// The key of the advisory lock that lets one process migrate at a time: "MESHWORK".
-const MIGRATION_LOCK: i64 = 0x4d45_5348_574f_524b;
+use super::stage::{Index, Stage, begin, lift_timeouts};
+use crate::store::limits::{
+    BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_PAUSE,
+};
 
 /// Why a database cannot be used as a store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,30 +78,15 @@ pub async fn migrate_to(
     options: &PostgresOptions,
     migrations: &[Migration],
 ) -> Result<Migrated, ConnectError> {
-    let (migrator, found) = Migrator::connect(options, migrations).await?;
+    let (mut migrator, found) = Migrator::connect(options, migrations).await?;
     let found = migrator.repair(found).await?;
     let to = migrator.upgrade(found).await?.version;
     Ok(Migrated { from: found.version, to })
 }
 
-/// Returns a `psql` script that upgrades `schema` from version `from`, which is 0 for a new schema.
-pub fn migration_sql(schema: &str, from: usize) -> String {
-    let (mut script, mut at) = (String::new(), from);
-    while at < MIGRATIONS.len() {
-        let stage = Stage::at(MIGRATIONS, at);
-        let _ = writeln!(script, "-- From schema version {at} to {}.", stage.to);
-        for statement in stage.concurrent.iter().flat_map(|(_, statements)| statements) {
-            let _ = writeln!(script, "{statement};");
-        }
-        let _ = writeln!(script, "BEGIN;\n{}\nCOMMIT;", stage.script);
-        at = stage.to;
-    }
-    in_schema(&script, schema)
-}
-
 /// Checks the schema, upgrades it if the options allow that, and returns the id of the store.
 pub(super) async fn prepare(options: &PostgresOptions) -> Result<i64, ConnectError> {
-    let (migrator, found) = Migrator::connect(options, MIGRATIONS).await?;
+    let (mut migrator, found) = Migrator::connect(options, MIGRATIONS).await?;
     // Only the operator knows whether the rows of an empty copy are still to come.
     if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
         let (database, reason) = (options.to_string(), damage.to_string());
@@ -112,49 +98,6 @@ pub(super) async fn prepare(options: &PostgresOptions) -> Result<i64, ConnectErr
         return Err(ConnectError::Older { database, found });
     }
     Ok(migrator.upgrade(found).await?.id)
-}
-
-/// The statements that lead from one version to a later one.
-struct Stage {
-    /// The indexes that are built first, outside a transaction, each with its statements.
-    concurrent: Vec<(&'static str, [String; 2])>,
-    /// Statements that run in one transaction.
-    script: String,
-    to: usize,
-}
-
-impl Stage {
-    /// Returns the next index, or all scripts up to the next index. The scripts share a transaction,
-    /// because a database that publishes all tables cannot record version 1.
-    fn at(migrations: &[Migration], version: usize) -> Self {
-        let mut stage = Self { concurrent: Vec::new(), script: String::new(), to: version };
-        for migration in &migrations[version..] {
-            match migration {
-                Migration::Scripts(scripts) => stage.script.extend(scripts.iter().copied()),
-                Migration::Index { .. } if stage.to > version => break,
-                Migration::Index { name, on } => stage.build_first(name, on),
-                Migration::Indexed { indexes, scripts } => {
-                    for (name, on) in *indexes {
-                        if stage.to == version {
-                            stage.build_first(name, on);
-                        } else {
-                            let _ = writeln!(stage.script, "CREATE INDEX {name} ON {on};");
-                        }
-                    }
-                    stage.script.extend(scripts.iter().copied());
-                }
-            }
-            stage.to += 1;
-        }
-        let _ = write!(stage.script, "\nUPDATE meshwork.store SET version = {};", stage.to);
-        stage
-    }
-
-    fn build_first(&mut self, name: &'static str, on: &str) {
-        // An interrupted build leaves an invalid index behind.
-        let clear = format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}");
-        self.concurrent.push((name, [clear, format!("CREATE INDEX CONCURRENTLY {name} ON {on}")]));
-    }
 }
 
 /// The row of `meshwork.store`. All values are zero if there is none.
@@ -176,6 +119,8 @@ struct Migrator<'a> {
     options: &'a PostgresOptions,
     migrations: &'a [Migration],
     client: Client,
+    messages: mpsc::Receiver<AsyncMessage>,
+    is_pooled: bool,
 }
 
 impl<'a> Migrator<'a> {
@@ -184,8 +129,8 @@ impl<'a> Migrator<'a> {
         migrations: &'a [Migration],
     ) -> Result<(Self, Found), ConnectError> {
         let connected = async {
-            let client = connect(options).await.map_err(|reason| failed(options, reason))?.client;
-            let migrator = Self { options, migrations, client };
+            let Connection { client, messages, is_pooled, .. } = connect_patiently(options).await?;
+            let migrator = Self { options, migrations, client, messages, is_pooled };
             let found = migrator.read().await.map_err(|e| failed(options, explain(&e)))?;
             Ok((migrator, found))
         };
@@ -200,10 +145,7 @@ impl<'a> Migrator<'a> {
             failed(self.options, format!("{damage}, and the repair failed: {}", explain(&e)))
         };
         let wait = self.options.busy_wait.as_millis();
-        let script = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = {wait};
-             SET LOCAL statement_timeout = 0; {REPAIR} COMMIT"
-        );
+        let script = format!("{} SET LOCAL lock_timeout = {wait}; {REPAIR} COMMIT", begin());
         self.client
             .batch_execute(&in_schema(&script, self.options.schema()))
             .await
@@ -216,8 +158,9 @@ impl<'a> Migrator<'a> {
         self.read().await.map_err(refused)
     }
 
-    async fn upgrade(&self, mut found: Found) -> Result<Found, ConnectError> {
-        let refused = |e: Error| failed(self.options, explain(&e));
+    async fn upgrade(&mut self, mut found: Found) -> Result<Found, ConnectError> {
+        let options = self.options;
+        let refused = |e: Error| failed(options, explain(&e));
         if found.version == 0 {
             self.check_encoding().await?;
         }
@@ -227,16 +170,10 @@ impl<'a> Migrator<'a> {
         if matches!(self.migrations.get(found.version), Some(Migration::Indexed { .. }))
             || self.migrations.iter().skip(found.version).any(is_index)
         {
-            let connection = connect(self.options).await.map_err(|e| failed(self.options, e))?;
-            // A concurrent build cannot run in a transaction, and a pooled session must stay as it is.
-            if !connection.is_pooled {
-                let unlimited = "SET statement_timeout = 0; SET lock_timeout = 0";
-                connection.client.batch_execute(unlimited).await.map_err(refused)?;
-            }
-            builder = Some(connection.client);
+            builder = Some(connect_patiently(options).await?.client);
         }
         while found.version < known {
-            match self.apply_stage(builder.as_ref().unwrap_or(&self.client)).await {
+            match self.apply_stage(builder.as_ref()).await {
                 Ok(true) => {}
                 Ok(false) => sleep(RECONNECT_PAUSE).await,
                 Err(e)
@@ -245,13 +182,15 @@ impl<'a> Migrator<'a> {
                         Some(&SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED)
                     ) && tries < MIGRATION_TRIES_MAX =>
                 {
-                    tracing::info!(
-                        database = %self.options,
-                        "a schema migration is waiting for other transactions to end",
-                    );
+                    self.report_wait(&explain(&e));
                     tries += 1;
                     self.client.batch_execute("ROLLBACK").await.map_err(refused)?;
                     sleep(2 * MIGRATION_LOCK_WAIT).await;
+                }
+                Err(e) if self.is_pooled && e.code().is_some_and(is_timeout) => {
+                    let remedy = "an index build cannot lift the role's timeouts behind a pooler, \
+                                  so migrate over a direct connection";
+                    return Err(failed(options, format!("{}; {remedy}", explain(&e))));
                 }
                 Err(e) => return Err(refused(e)),
             }
@@ -266,41 +205,65 @@ impl<'a> Migrator<'a> {
 
     /// Applies the next stage, with `builder` for the statements outside the transaction. Returns
     /// `false` if another process is migrating.
-    async fn apply_stage(&self, builder: &Client) -> Result<bool, Error> {
-        // Nodes queue behind a migration that waits for a table, so it does not wait long.
-        let begin = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = {};
-             SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0",
-            MIGRATION_LOCK_WAIT.as_millis()
-        );
-        self.client.batch_execute(&begin).await?;
+    async fn apply_stage(&mut self, builder: Option<&Client>) -> Result<bool, Error> {
+        self.client.batch_execute(&begin()).await?;
         // Waiting for the lock would hold a snapshot, for which an index build waits in turn.
-        let lock = format!("SELECT pg_try_advisory_xact_lock({MIGRATION_LOCK})");
-        let is_alone: bool = self.row(&lock).await?.try_get(0)?;
+        let lock = "SELECT pg_try_advisory_xact_lock({MIGRATION_LOCK})";
+        let is_alone: bool = self.row(lock).await?.try_get(0)?;
         let version = if is_alone { self.read().await?.version } else { usize::MAX };
         if version >= self.migrations.len() {
             self.client.batch_execute("ROLLBACK").await?;
             return Ok(is_alone);
         }
         let (stage, schema) = (Stage::at(self.migrations, version), self.options.schema());
-        for (name, statements) in &stage.concurrent {
-            // An earlier try may have built the index, and then timed out waiting for a table.
-            let is_built = format!(
-                "SELECT EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('meshwork.{name}') AND indisvalid)"
-            );
-            if self.row(&is_built).await?.try_get::<_, bool>(0)? {
-                continue;
-            }
-            // This also ends the last query's portal, and with it the snapshot.
-            self.client.batch_execute("SELECT").await?;
-            for statement in statements {
-                builder.batch_execute(&in_schema(statement, schema)).await?;
+        if let Some(builder) = builder {
+            for index in &stage.indexes {
+                self.build(index, builder).await?;
             }
         }
         self.client.batch_execute(&in_schema(&stage.script, schema)).await?;
         self.client.batch_execute("COMMIT").await?;
         tracing::info!(database = %self.options, version = stage.to, "applied a schema migration");
         Ok(true)
+    }
+
+    async fn build(&mut self, index: &Index, builder: &Client) -> Result<(), Error> {
+        // An earlier try may have built the index, and then timed out waiting for a table.
+        if self.row(&format!("SELECT {}", index.is_built())).await?.try_get::<_, bool>(0)? {
+            return Ok(());
+        }
+        // This also ends the last query's portal, and with it the snapshot.
+        self.report_blockers(index).await?;
+        for statement in index.build() {
+            let statement = in_schema(&statement, self.options.schema());
+            let mut running = pin!(builder.batch_execute(&statement));
+            loop {
+                match timeout(MIGRATION_REPORT_EVERY, &mut running).await {
+                    Ok(result) => break result?,
+                    Err(_) => self.report_blockers(index).await?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn report_blockers(&mut self, index: &Index) -> Result<(), Error> {
+        while self.messages.try_recv().is_ok() {}
+        let report = in_schema(&index.report_blockers(), self.options.schema());
+        self.client.batch_execute(&report).await?;
+        if let Ok(AsyncMessage::Notice(warning)) = self.messages.try_recv() {
+            self.report_wait(warning.message());
+        }
+        Ok(())
+    }
+
+    fn report_wait(&self, reason: &str) {
+        tracing::warn!(
+            database = %self.options,
+            reason,
+            runbook = "docs/RUNBOOK.md#migration-waits",
+            "a schema migration is waiting for other transactions, and will continue by itself",
+        );
     }
 
     async fn read(&self) -> Result<Found, Error> {
@@ -342,6 +305,21 @@ impl<'a> Migrator<'a> {
     async fn row(&self, sql: &str) -> Result<Row, Error> {
         self.client.query_typed_one(&in_schema(sql, self.options.schema()), &[]).await
     }
+}
+
+/// Connects, and lifts the role's timeouts unless the session belongs to a pooler.
+async fn connect_patiently(options: &PostgresOptions) -> Result<Connection, ConnectError> {
+    let connection = connect(options).await.map_err(|reason| failed(options, reason))?;
+    if !connection.is_pooled {
+        let lifted = connection.client.batch_execute(&lift_timeouts(false)).await;
+        lifted.map_err(|e| failed(options, explain(&e)))?;
+    }
+    Ok(connection)
+}
+
+/// Returns `true` for the errors of `statement_timeout` and `transaction_timeout`.
+fn is_timeout(state: &SqlState) -> bool {
+    *state == SqlState::QUERY_CANCELED || state.code() == "25P04"
 }
 
 fn failed(options: &PostgresOptions, reason: String) -> ConnectError {

@@ -10,7 +10,7 @@ use meshwork_protocol::limits as protocol;
 use meshwork_protocol::store::mailbox::Source;
 use meshwork_protocol::store::{affinity, limits};
 
-use crate::store::limits::{LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
+use crate::store::limits::{LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX, TURN_LOCK_WAIT};
 
 fn value(name: &str) -> Option<&'static dyn Display> {
     Some(match name {
@@ -86,6 +86,12 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "LOOKUP_JOINS" => {
             &"SET enable_hashjoin = off SET enable_mergejoin = off SET enable_material = off"
         }
+
+        // The key of the advisory lock that lets one process migrate at a time: "MESHWORK".
+        "MIGRATION_LOCK" => &0x4d45_5348_574f_524b_i64,
+        "MIGRATION_LOCK_WAIT_MS" => &const { MIGRATION_LOCK_WAIT.as_millis() },
+        // Describes the session of the row `l` of `pg_locks`. Its query is left out, as it may hold secrets.
+        "SESSION_OF_LOCK" => &include_str!("upgrade/session_of_lock.sql"),
 
         "ADOPTED" => &Source::ADOPTED,
         "ANNOUNCE_EVERY_MS" => &const { protocol::ANNOUNCE_EVERY.as_millis() },

@@ -1,45 +1,34 @@
--- Gives privileges to the functions that this migration has created. Those that it has replaced keep their own.
+-- Retires the overloads of `enqueue` that longer ones supersede, because a function cannot gain parameters.
 --
--- A function cannot gain parameters, so a longer `enqueue` takes over the privileges of the one that it supersedes.
--- `reserve_keys` and `signal` get the same ones, and the steps of `enqueue_json` get that function's. All steps get the
--- owner and the grants of `exchange`, so that the nodes can go on without new grants.
+-- Running statements and the application's views and functions refer to them by object id, so they are not dropped. They
+-- get another name, which keeps calls unambiguous, and pass their arguments on. A running statement has already chosen
+-- the language, so that stays too.
 DO $$
 DECLARE
-    kept oid[] := current_setting('meshwork.kept_functions');
+    version CONSTANT integer := (SELECT version FROM meshwork.store);
     it record;
-    role text;
 BEGIN
     FOR it IN
-        SELECT n.oid::regprocedure AS new, o.oid::regprocedure AS old, n.proname = 'enqueue' AS is_superseded,
-            o.proname = 'enqueue' AS is_for_applications,
-            o.proowner::regrole AS owner, coalesce(n.proacl, acldefault('f', n.proowner)) AS new_grants,
-            coalesce(o.proacl, acldefault('f', o.proowner)) AS old_grants
-        FROM pg_proc n JOIN pg_proc o ON o.oid = ANY (kept) AND CASE
-            WHEN n.proname = 'enqueue' THEN o.proname = 'enqueue' AND o.proargtypes[1] = n.proargtypes[1]
-                AND o.proargnames[:4] = n.proargnames[:4]
-            WHEN n.proname IN ('reserve_keys', 'signal') THEN
-                o.proname = 'enqueue' AND o.proargtypes[1] = 'text'::regtype AND o.proargnames[1] = 'handler'
-            WHEN starts_with(n.proname, 'json_') AND o.proname = 'enqueue_json' THEN o.proargtypes[0] = 'text'::regtype
-            ELSE o.proname = 'exchange' AND o.proargnames[:4] = '{epoch, name, generation, stamp}'
-        END
-        WHERE n.pronamespace = 'meshwork'::regnamespace AND n.oid <> ALL (kept)
+        SELECT o.oid, o.prosecdef, o.proargtypes[1] = 'text'::regtype AS is_main,
+            (SELECT string_agg(format('%I => $%s', a.name, a.nth), ', ') FROM unnest(o.proargnames) WITH ORDINALITY a(name, nth)) AS arguments
+        FROM pg_proc o WHERE o.pronamespace = 'meshwork'::regnamespace AND o.proname = 'enqueue' AND EXISTS (
+            SELECT FROM pg_proc n WHERE (n.pronamespace, n.proname) = (o.pronamespace, o.proname)
+                AND n.pronargs > o.pronargs AND n.proargnames[:4] = o.proargnames[:4]
+        )
     LOOP
-        IF it.is_for_applications THEN
-            FOR role IN SELECT nullif(a.grantee, 0)::regrole FROM aclexplode(it.new_grants) a WHERE a.grantee <> a.grantor LOOP
-                EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s', it.new, coalesce(role, 'PUBLIC'));
-            END LOOP;
+        -- Version 1 is upgraded with a stop, so no statement is running.
+        IF version = 1 AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = it.oid) THEN
+            EXECUTE format('DROP FUNCTION %s', it.oid::regprocedure);
+            CONTINUE;
         END IF;
-        IF it.is_superseded THEN
-            EXECUTE format('DROP FUNCTION %s', it.old);
-        ELSE
-            EXECUTE format('ALTER FUNCTION %s OWNER TO %s', it.new, it.owner);
+        EXECUTE format('ALTER FUNCTION %s RENAME TO enqueue_v%s', it.oid::regprocedure, version);
+        -- The other overloads call `enqueue` by name already.
+        IF it.is_main THEN
+            EXECUTE format(
+                'CREATE OR REPLACE FUNCTION meshwork.enqueue_v%s(%s) RETURNS uuid LANGUAGE plpgsql %s SET search_path = pg_catalog, pg_temp AS %L',
+                version, pg_get_function_arguments(it.oid), CASE WHEN it.prosecdef THEN 'SECURITY DEFINER' END,
+                format('BEGIN RETURN meshwork.enqueue(%s); END', it.arguments)
+            );
         END IF;
-        FOR role IN
-            SELECT coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
-                || CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' ELSE '' END
-            FROM aclexplode(it.old_grants) a
-        LOOP
-            EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s', it.new, role);
-        END LOOP;
     END LOOP;
 END $$;

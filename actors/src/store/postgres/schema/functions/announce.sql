@@ -39,13 +39,14 @@ DO $$ BEGIN
 END $$;
 
 -- Has an application's signal delivered. The signal that it repeats is deleted only now, because that locks a row.
+-- With a fixed snapshot that could fail, so it is left to `check_signal`.
 CREATE OR REPLACE FUNCTION meshwork.announce_signal() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     now_ms bigint := meshwork.server_ms();
 BEGIN
-    INSERT INTO meshwork.unsettled (job, source) VALUES (NEW.job, NEW.source);
-    IF NEW.address IS NOT NULL THEN
+    INSERT INTO meshwork.unsettled (job, source, unchecked) VALUES (NEW.job, NEW.source, CASE WHEN meshwork.has_fixed_snapshot() THEN NEW.seq END);
+    IF NEW.address IS NOT NULL AND NOT meshwork.has_fixed_snapshot() THEN
         PERFORM meshwork.supersede_signal(NEW.address, NEW.job);
     END IF;
     IF abs(now_ms - (SELECT last_value FROM meshwork.announced_ms)) >= {ANNOUNCE_EVERY_MS} AND meshwork.may_notify() THEN
@@ -54,9 +55,6 @@ BEGIN
     RETURN NULL;
 END $$;
 
-DO $$ BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.mail'::regclass AND tgname = 'announce') THEN
-        CREATE CONSTRAINT TRIGGER announce AFTER INSERT ON meshwork.mail DEFERRABLE INITIALLY DEFERRED
-            FOR EACH ROW WHEN (NEW.is_from_sql) EXECUTE FUNCTION meshwork.announce_signal();
-    END IF;
-END $$;
+DROP TRIGGER IF EXISTS announce ON meshwork.mail;
+CREATE CONSTRAINT TRIGGER announce AFTER INSERT ON meshwork.mail DEFERRABLE INITIALLY DEFERRED
+    FOR EACH ROW WHEN (NEW.is_from_sql AND NOT meshwork.is_loading('mail')) EXECUTE FUNCTION meshwork.announce_signal();

@@ -1,15 +1,15 @@
 -- Prepares the replacement of the functions while nodes are calling them.
 
--- A request that waits for this lock is still in the old body of its entry point, whose helpers may be gone afterwards.
+-- A request that waits for these locks is still in the old body of its entry point, whose helpers may be gone afterwards.
 -- The new epoch makes it fail in `identify`, and its node then repeats it.
-LOCK TABLE meshwork.store;
+DO $$ BEGIN PERFORM meshwork.migration_lock(); END $$;
 UPDATE meshwork.store SET epoch = epoch + 1;
 
 DO $$ BEGIN
     -- A composite type cannot be replaced. This also drops the functions that have one in their signature. The schema
     -- may be shared with an application, whose types can have these names until version 2 takes them.
     IF (SELECT version FROM meshwork.store) >= 2 THEN
-        DROP TYPE IF EXISTS meshwork.backlog, meshwork.caller, meshwork.candidate, meshwork.claim, meshwork.gate,
+        DROP TYPE IF EXISTS meshwork.backlog, meshwork.caller, meshwork.candidate, meshwork.claim,
             meshwork.gating, meshwork.range, meshwork.search CASCADE;
     END IF;
     IF (SELECT version FROM meshwork.store) >= 4 THEN
@@ -26,8 +26,4 @@ DO $$ BEGIN
     DROP FUNCTION IF EXISTS meshwork.settle_rest(uuid[], integer), meshwork.may_start(meshwork.job_states, meshwork.jobs),
         meshwork.may_start(meshwork.job_states, meshwork.jobs, boolean),
         meshwork.settle_waits(uuid[], integer), meshwork.is_gated(integer, text, text, text, text);
-
-    PERFORM set_config('meshwork.kept_functions', ARRAY(
-        SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'meshwork'::regnamespace
-    )::text, true);
 END $$;

@@ -17,12 +17,9 @@ BEGIN
     RETURN NULL;
 END $$;
 
-DO $$ BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'meshwork.debounced'::regclass AND tgname = 'take_turn') THEN
-        CREATE CONSTRAINT TRIGGER take_turn AFTER INSERT ON meshwork.debounced DEFERRABLE INITIALLY DEFERRED
-            FOR EACH ROW WHEN (NEW.source = 'sql') EXECUTE FUNCTION meshwork.take_turn();
-    END IF;
-END $$;
+DROP TRIGGER IF EXISTS take_turn ON meshwork.debounced;
+CREATE CONSTRAINT TRIGGER take_turn AFTER INSERT ON meshwork.debounced DEFERRABLE INITIALLY DEFERRED
+    FOR EACH ROW WHEN (NEW.source = 'sql' AND NOT meshwork.is_loading('debounced')) EXECUTE FUNCTION meshwork.take_turn();
 
 -- Validates the debounce options of `enqueue`. `conflict` names another option that excludes them.
 CREATE OR REPLACE FUNCTION meshwork.check_debounce(key text, quiet interval, longest interval, conflict text) RETURNS void

@@ -7,9 +7,14 @@
 -- transaction never waits for a lock of an earlier kind than one that it holds.
 
 -- A name with a rule that restricts it. `label` is 'SCOPE NAME'. One token is added every `interval_us`.
-CREATE TYPE meshwork.gate AS (
-    label text, scope integer, name text COLLATE "C", concurrency integer, interval_us bigint, burst integer
-);
+-- A migration keeps this type, because a running `enqueue` may be using it.
+DO $$ BEGIN
+    IF (SELECT version FROM meshwork.store) < 2 THEN
+        CREATE TYPE meshwork.gate AS (
+            label text, scope integer, name text COLLATE "C", concurrency integer, interval_us bigint, burst integer
+        );
+    END IF;
+END $$;
 
 -- The planner inlines this function and the next three.
 CREATE OR REPLACE FUNCTION meshwork.gate_of(of_scope integer, name text) RETURNS SETOF meshwork.gate LANGUAGE sql STABLE AS $$

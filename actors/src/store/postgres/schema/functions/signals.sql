@@ -88,11 +88,19 @@ DECLARE
             'id must be 1 to {KEY_BYTES_MAX} bytes without control characters'
     END);
     sent record;
+    receiver uuid;
 BEGIN
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
     END IF;
-    sent := meshwork.post_signal(job, handler, tenant, unique_key, name, coalesce(id, gen_random_uuid()::text), payload, true);
+    id := coalesce(id, gen_random_uuid()::text);
+    IF current_setting('transaction_isolation') = 'serializable' THEN
+        receiver := meshwork.post_unchecked(job, handler, tenant, unique_key, name, id, payload);
+        IF receiver IS NOT NULL THEN
+            RETURN receiver;
+        END IF;
+    END IF;
+    sent := meshwork.post_signal(job, handler, tenant, unique_key, name, id, payload, true);
     IF sent.outcome = 'unknown' THEN
         RAISE no_data_found USING MESSAGE = 'the signal was not sent: there is no ' || coalesce(
             'job ' || job, format('unfinished `%s` job of tenant `%s` with the unique key %L', handler, tenant, left(unique_key, {KEY_BYTES_MAX}))
@@ -105,4 +113,24 @@ BEGIN
         );
     END IF;
     RETURN sent.job;
+END $$;
+
+-- The overloads for payloads of the types `json` and `jsonb`. Their payload has no default, or a call without one would
+-- be ambiguous. The parameters before it can then have none either, so calls without `job` need a second form. Its `name`
+-- is not `text`, so that a call with only untyped literals still prefers the function above.
+DO $$
+DECLARE
+    type text;
+BEGIN
+    FOREACH type IN ARRAY ARRAY['json', 'jsonb'] LOOP
+        EXECUTE format($sql$
+            CREATE OR REPLACE FUNCTION meshwork.signal(
+                job uuid, name text, payload %1$s, id text DEFAULT NULL,
+                handler text DEFAULT NULL, unique_key text DEFAULT NULL, tenant text DEFAULT 'default'
+            ) RETURNS uuid LANGUAGE sql AS 'SELECT meshwork.signal(job, name, payload::text, id, handler, unique_key, tenant)';
+            CREATE OR REPLACE FUNCTION meshwork.signal(
+                payload %1$s, name bpchar, handler text, unique_key text, tenant text DEFAULT 'default', id text DEFAULT NULL
+            ) RETURNS uuid LANGUAGE sql AS 'SELECT meshwork.signal(NULL::uuid, name::text, payload::text, id, handler, unique_key, tenant)'
+        $sql$, type);
+    END LOOP;
 END $$;

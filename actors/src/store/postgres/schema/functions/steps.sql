@@ -17,7 +17,8 @@ END $$;
 -- `post` and `post_steps` hold the rows' locks and need no further check.
 DROP TRIGGER IF EXISTS fence ON meshwork.steps;
 CREATE CONSTRAINT TRIGGER fence AFTER INSERT ON meshwork.steps DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
-    WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION meshwork.fence_step();
+    WHEN (current_setting('meshwork.is_fenced', true) IS DISTINCT FROM 'on' AND NOT meshwork.is_loading('steps'))
+    EXECUTE FUNCTION meshwork.fence_step();
 
 -- Marks a sleep that an operator has ended early as changed. A trigger also covers the operators of schema version 3.
 CREATE OR REPLACE FUNCTION meshwork.touch_sleep() RETURNS trigger LANGUAGE plpgsql {INDEX_PLANS} AS $$

@@ -1,0 +1,135 @@
+//! The statements that apply migrations. `migrate` runs them, and the printed script lists them.
+
+use std::fmt::Write as _;
+
+use super::schema::{MIGRATIONS, Migration, in_schema};
+use crate::store::limits::MIGRATION_LOCK_WAIT;
+
+/// The timeouts that a role may have. Older servers lack some of them.
+const TIMEOUTS: &str = "unnest('{transaction_timeout, statement_timeout, lock_timeout, \
+    idle_in_transaction_session_timeout, idle_session_timeout}'::text[]) name \
+    WHERE current_setting(name, true) IS NOT NULL";
+
+/// Returns statements that lift all timeouts, for the transaction or else for the session.
+pub(super) fn lift_timeouts(is_local: bool) -> String {
+    let scope = if is_local { "LOCAL" } else { "SESSION" };
+    format!(
+        "SET {scope} statement_timeout = 0;\n\
+         SELECT count(set_config(name, '0', {is_local})) AS lifted_timeouts FROM {TIMEOUTS};\n"
+    )
+}
+
+/// Returns the statements that begin a migration's transaction, whatever the role's settings are.
+pub(super) fn begin() -> String {
+    format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED;\n{}SET LOCAL lock_timeout = {};\n\
+         SET LOCAL standard_conforming_strings = on;\nSET LOCAL jit = off;\n",
+        lift_timeouts(true),
+        MIGRATION_LOCK_WAIT.as_millis()
+    )
+}
+
+/// Returns a `psql` script that upgrades `schema` from version `from`, which is 0 for a new schema.
+pub fn migration_sql(schema: &str, from: usize) -> String {
+    let (mut script, mut at) = (String::new(), from);
+    while at < MIGRATIONS.len() {
+        let stage = Stage::at(MIGRATIONS, at);
+        let guard = include_str!("schema/upgrade/guard.sql").replace("{from}", &at.to_string());
+        let _ = writeln!(script, "-- From schema version {at} to {}.", stage.to);
+        if !stage.indexes.is_empty() {
+            script.extend([lift_timeouts(false), guard.clone()]);
+            for index in &stage.indexes {
+                script += &index.report_blockers();
+                script.extend(index.build());
+            }
+            let reset = "SELECT count(set_config(name, NULL, false)) AS restored_timeouts";
+            let _ = writeln!(script, "{reset} FROM {TIMEOUTS};");
+        }
+        let _ = writeln!(script, "{}{guard}{}\nCOMMIT;", begin(), stage.script);
+        at = stage.to;
+    }
+    in_schema(&script, schema)
+}
+
+/// An index that is built outside a transaction, without blocking writes.
+pub(super) struct Index {
+    name: &'static str,
+    on: &'static str,
+}
+
+impl Index {
+    /// Returns a condition that holds once the index is complete.
+    pub(super) fn is_built(&self) -> String {
+        let index = format!("to_regclass('meshwork.{}')", self.name);
+        format!("EXISTS (SELECT FROM pg_index WHERE indexrelid = {index} AND indisvalid)")
+    }
+
+    /// Returns a statement that raises a warning if the build has to wait for long transactions.
+    pub(super) fn report_blockers(&self) -> String {
+        let table = self.on.split(' ').next().unwrap_or_default();
+        include_str!("schema/upgrade/index_blockers.sql").replace("{table}", table)
+    }
+
+    /// Returns statements that keep a complete index, and replace the remains of an interrupted build.
+    pub(super) fn build(&self) -> [String; 4] {
+        let (Self { name, on }, is_built) = (self, self.is_built());
+        // A concurrent drop cannot be conditional, but a change of name can.
+        let rename = format!("ALTER INDEX IF EXISTS meshwork.{name} RENAME TO {name}_invalid");
+        let clear = format!("DROP INDEX CONCURRENTLY IF EXISTS meshwork.{name}_invalid;\n");
+        [
+            clear.clone(),
+            format!("DO $$ BEGIN IF NOT {is_built} THEN {rename}; END IF; END $$;\n"),
+            clear,
+            format!("CREATE INDEX CONCURRENTLY IF NOT EXISTS {name} ON {on};\n"),
+        ]
+    }
+}
+
+/// The statements that lead from one version to a later one.
+pub(super) struct Stage {
+    /// The indexes that are built first.
+    pub indexes: Vec<Index>,
+    /// Statements that run in one transaction.
+    pub script: String,
+    pub to: usize,
+}
+
+impl Stage {
+    /// Returns the next index, or all scripts up to the next index. The scripts share a transaction,
+    /// because a database that publishes all tables cannot record version 1.
+    pub(super) fn at(migrations: &[Migration], version: usize) -> Self {
+        let script = include_str!("schema/upgrade/begin.sql").to_owned();
+        let mut stage = Self { indexes: Vec::new(), script, to: version };
+        for migration in &migrations[version..] {
+            match migration {
+                Migration::Scripts(scripts) => stage.script.extend(scripts.iter().copied()),
+                Migration::Index { .. } if stage.to > version => break,
+                Migration::Index { name, on } => stage.build_first(Index { name, on }),
+                Migration::Indexed { indexes, scripts } => {
+                    for (name, on) in *indexes {
+                        if stage.to == version {
+                            stage.build_first(Index { name, on });
+                        } else {
+                            let _ = writeln!(stage.script, "CREATE INDEX {name} ON {on};");
+                        }
+                    }
+                    stage.script.extend(scripts.iter().copied());
+                }
+            }
+            stage.to += 1;
+        }
+        stage.script += include_str!("schema/upgrade/end.sql");
+        let _ = write!(stage.script, "\nUPDATE meshwork.store SET version = {};", stage.to);
+        stage
+    }
+
+    fn build_first(&mut self, index: Index) {
+        // By default, `psql` continues after a failed build.
+        let refuse =
+            format!("RAISE 'the index {} is incomplete; repeat the migration'", index.name);
+        let is_built = index.is_built();
+        let _ =
+            writeln!(self.script, "DO $$ BEGIN IF NOT {is_built} THEN {refuse}; END IF; END $$;");
+        self.indexes.push(index);
+    }
+}
