@@ -2,10 +2,11 @@
 
 use std::process::Command;
 
-use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, migrate};
+use meshwork_actors::store::postgres::{ConnectError, MIGRATIONS, PostgresOptions, migrate};
 use meshwork_test_support::postgres::Server;
 use meshwork_test_support::stores::{SERVER, insert, register, spec, unclaimed};
 
+use super::entry_points::{enqueue_receiver, uses};
 use super::fixtures::{connect, database, open, released_database};
 
 fn options(database: &str, upgrade: bool) -> PostgresOptions {
@@ -45,12 +46,73 @@ async fn used() -> String {
     name
 }
 
+fn use_every_entry_point(database: &str, name: &str) {
+    SERVER.ask(
+        database,
+        &format!("{}; {}", enqueue_receiver(), uses(MIGRATIONS.len(), name).join(";")),
+    );
+}
+
+/// Rows for the tables that neither the released store nor the entry points fill.
+const OTHER_ROWS: &str = "
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name) VALUES (gen_random_uuid(), 1, 0, 1, 's');
+    INSERT INTO meshwork.holds VALUES (gen_random_uuid(), 't', 'k');
+    INSERT INTO meshwork.undo_waits VALUES (gen_random_uuid(), gen_random_uuid(), 0);
+    INSERT INTO meshwork.undoers VALUES (gen_random_uuid(), 't', 'k');
+    INSERT INTO meshwork.timers VALUES (gen_random_uuid(), 0, 0, 't', 'k');
+    INSERT INTO meshwork.limit_buckets VALUES (0, 'copied', 1, 1);
+    INSERT INTO meshwork.limit_wakes (lane, key) VALUES (1, 'copied');
+    INSERT INTO meshwork.node_reports VALUES (1, 0, 0, '{}');
+    INSERT INTO meshwork.set_queues VALUES (1, '{q}')";
+
+/// Returns a line for each table, with its name and a digest of its rows.
+fn contents(database: &str) -> String {
+    let queries = "
+        SELECT string_agg(format(
+            'SELECT %L, md5(array_agg(t ORDER BY t)::text) FROM meshwork.%1$I t', tablename
+        ), ' UNION ALL ') || ' ORDER BY 1' FROM pg_tables WHERE schemaname = 'meshwork'";
+    SERVER.ask(database, &SERVER.ask(database, queries))
+}
+
+#[actix::test]
+async fn every_kind_of_copy_keeps_every_table_and_entry_point() {
+    let source = released_database(&SERVER, 3);
+    migrate(&options(&source, true)).await.unwrap();
+    use_every_entry_point(&source, "source");
+    SERVER.ask(&source, OTHER_ROWS);
+    let rows = contents(&source);
+    assert!(
+        !rows.lines().any(|it| it.ends_with('|')),
+        "add the empty tables to `OTHER_ROWS`: {rows}"
+    );
+
+    let (schema, data) = (dump(&source, &["--schema-only"]), dump(&source, &["--data-only"]));
+    let inserts = dump(&source, &["--data-only", "--inserts"]);
+    let lagging = "
+        SELECT string_agg(format(
+            'SELECT %L FROM meshwork.%1$I HAVING max(%I) >= nextval(%L)',
+            table_name, column_name, pg_get_serial_sequence('meshwork.' || table_name, column_name)
+        ), ' UNION ALL ') FROM information_schema.columns WHERE table_schema = 'meshwork' AND is_identity = 'YES'";
+    for (kind, copy) in [
+        ("whole", restore(&dump(&source, &["--no-acl", "--no-owner"]))),
+        ("data only", restore(&format!("{schema}{data}"))),
+        ("inserts in a transaction", restore(&format!("{schema}BEGIN;\n{inserts}COMMIT;"))),
+        ("replicated", without_sequences(&source)),
+    ] {
+        assert_eq!(contents(&copy), rows, "{kind}");
+        migrate(&options(&copy, false)).await.unwrap();
+        assert_eq!(SERVER.ask(&copy, &SERVER.ask(&copy, lagging)), "", "{kind}");
+        use_every_entry_point(&copy, "copy");
+    }
+}
+
 #[actix::test]
 async fn an_incomplete_copy_of_any_version_is_named_and_repaired() {
     let truncate =
         "DO $$ BEGIN EXECUTE (SELECT 'TRUNCATE ' || string_agg('meshwork.' || tablename, ', ')
         || ' RESTART IDENTITY' FROM pg_tables WHERE schemaname = 'meshwork'); END $$";
-    for source in [released_database(&SERVER, 1), released_database(&SERVER, 2), used().await] {
+    let released = (1..MIGRATIONS.len()).map(|version| released_database(&SERVER, version));
+    for source in released.chain([used().await]) {
         let copies = [
             (restore(&dump(&source, &["--schema-only"])), "is empty"),
             (without_sequences(&source), "sequences"),
@@ -72,6 +134,7 @@ async fn an_incomplete_copy_of_any_version_is_named_and_repaired() {
             SERVER.ask(&copy, "SELECT meshwork.enqueue('other', '0')");
             let listed = "SELECT count(*), (SELECT count(DISTINCT seq) FROM meshwork.job_states) FROM meshwork.job";
             assert_eq!(SERVER.ask(&copy, listed), format!("{0}|{0}", before + 2), "{cause}");
+            use_every_entry_point(&copy, "copy");
             store.close().await;
         }
     }

@@ -6,17 +6,19 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use meshwork::prelude::*;
 use meshwork::{JobId, Limit, LimitTarget, Schedule};
-use meshwork_actors::store::postgres::{PostgresOptions, Transactions, migrate};
+use meshwork_actors::store::postgres::{MIGRATIONS, PostgresOptions, Transactions, migrate};
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{Claim, JobSpec, Terms};
 use meshwork_protocol::store::Inserted;
+use meshwork_protocol::store::limits::UNREAD_SIGNALS_MAX;
 use meshwork_test_support::postgres::Server;
-use meshwork_test_support::stores::{id, insert, register, spec, unclaimed};
+use meshwork_test_support::stores::{claim_due, id, insert, register, spec, unclaimed};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio_postgres::{Client, NoTls};
 
+use super::entry_points::{enqueue_receiver, uses};
 use super::fixtures::{database, open};
 
 static SERVER: LazyLock<Server> = LazyLock::new(|| {
@@ -142,6 +144,96 @@ async fn every_option_works_in_every_kind_of_transaction() {
         let keys: i64 = client(&name).await.query_one(keys, &[]).await.unwrap().get(0);
         assert_eq!(keys, KINDS.len() as i64 * 2 * 3, "{encoding}");
         assert!(mesh.shutdown(Duration::from_secs(30)).await.finished);
+    }
+}
+
+#[actix::test]
+async fn every_entry_point_works_in_every_kind_of_transaction() {
+    for encoding in ["UTF8", "SQL_ASCII"] {
+        let name = format!("uses_{}", encoding.to_lowercase());
+        let create =
+            format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING {encoding} LOCALE 'C'");
+        SERVER.ask("postgres", &create);
+        migrate(&PostgresOptions::new(&SERVER.url(&name)).unwrap()).await.unwrap();
+        SERVER.ask(&name, &enqueue_receiver());
+        let mut signals = 0;
+        for (kind, (begin, end)) in KINDS.into_iter().enumerate() {
+            let clients = join_all([(); 3].map(|()| client(&name))).await;
+            let gid = |nth| format!("{name} {kind} {nth}");
+            let run = async |client: &Client, sql: &str| {
+                let ran = client.batch_execute(sql).await;
+                ran.unwrap_or_else(|e| panic!("{encoding}, {begin}, {sql}: {e:?}"));
+            };
+            for (nth, client) in clients.iter().enumerate() {
+                run(client, begin).await;
+                // Serializable transactions that read jobs and also add some do depend on each other.
+                let mut uses = uses(MIGRATIONS.len(), &gid(nth));
+                uses.retain(|sql| sql.contains("FROM") == (nth == 0));
+                for sql in uses {
+                    run(client, &sql).await;
+                    signals += usize::from(sql.contains("signal"));
+                }
+            }
+            for (nth, client) in clients.iter().enumerate() {
+                run(client, "SELECT setval('meshwork.announced_ms', 1)").await;
+                for statement in end.replace('#', &gid(nth)).split('|') {
+                    run(client, statement).await;
+                }
+            }
+        }
+        let (mesh, ready) = (node(&name).await, "SELECT count(ready_ms) FROM meshwork.mail");
+        eventually("all signals arrive", async || SERVER.ask(&name, ready) == signals.to_string())
+            .await;
+        assert!(mesh.shutdown(Duration::from_secs(30)).await.finished);
+    }
+}
+
+#[actix::test]
+async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level() {
+    let name = migrated().await;
+    let (app, other) = (client(&name).await, client(&name).await);
+    let store = open(&SERVER.url(&name)).await;
+    let [a] = register(&store, ["a"]).await;
+    let ask = |sql: &str| SERVER.ask(&name, sql);
+    let keyed = |id| format!("SELECT meshwork.signal(NULL, 's', '1', '{id}', 'idle', 'k')");
+    let direct = |n| format!("SELECT meshwork.signal('{}', 's')", id(n));
+    let start =
+        |n| format!("SELECT meshwork.enqueue('idle', '0', id => '{}', unique_key => 'k')", id(n));
+    let unread =
+        "SELECT job, id FROM meshwork.mail WHERE NOT is_read AND ready_ms IS NOT NULL ORDER BY seq";
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        let send = async |sql: String| {
+            app.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}; SELECT")).await.unwrap();
+            // A node changes the first job after the snapshot.
+            let change = format!("UPDATE meshwork.job_states SET token = 1 WHERE id = '{}'", id(1));
+            other.batch_execute(&change).await.unwrap();
+            let sent = app.batch_execute(&sql).await;
+            app.batch_execute("COMMIT").await.unwrap();
+            claim_due(&store, &a, 1).await;
+            sent.map_err(|e| e.code().unwrap().code().to_owned())
+        };
+        ask("TRUNCATE meshwork.jobs, meshwork.job_states, meshwork.mail");
+        assert_eq!(send(keyed("x")).await, Err("P0002".into()), "{level}");
+        assert_eq!(send(direct(1)).await, Err("P0002".into()), "{level}");
+        ask(&start(1));
+        send(["x", "y", "x"].map(keyed).join(";")).await.unwrap();
+        assert_eq!(ask(unread), format!("{0}|x\n{0}|y", id(1)), "{level}");
+
+        ask(
+            "UPDATE meshwork.mail SET is_read = id = 'x'; UPDATE meshwork.job_states SET state = 4",
+        );
+        assert_eq!(send(direct(1)).await, Err("55000".into()), "{level}");
+        ask(&start(2));
+        send(["x", "y"].map(keyed).join(";")).await.unwrap();
+        assert_eq!(ask(unread), format!("{}|y", id(2)), "{level}");
+
+        ask(&format!(
+            "INSERT INTO meshwork.mail (job, source, id, at_ms, ready_ms)
+             SELECT '{}', 'signal s', n, 0, 0 FROM generate_series(3, {UNREAD_SIGNALS_MAX}) n",
+            id(2)
+        ));
+        send(direct(2)).await.unwrap();
+        assert_eq!(send(direct(2)).await, Err("54000".into()), "{level}");
     }
 }
 

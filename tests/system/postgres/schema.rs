@@ -125,6 +125,9 @@ async fn printed_sql_creates_a_schema_that_nodes_accept() {
 async fn migrated_definitions(database: &str) -> Vec<String> {
     let url = SERVER.url(database);
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
+    // An upgrade keeps these for the statements and views that refer to them.
+    let retired = "SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'";
+    SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");
     // The `\restrict` lines have a random key.
@@ -167,9 +170,10 @@ async fn upgrade_gives_new_functions_the_owner_and_grants_of_the_old_ones() {
     let privileges = "
         SELECT bool_and(has_function_privilege('runner', oid, 'EXECUTE')),
             bool_or(has_function_privilege('public', oid, 'EXECUTE')),
+            min(proowner::regrole::text) FILTER (WHERE proname = 'post'),
             min(proowner::regrole::text) FILTER (WHERE proname = 'identify')
         FROM pg_proc WHERE pronamespace = 'meshwork'::regnamespace";
-    assert_eq!(SERVER.ask(&database, privileges), "t|f|keeper");
+    assert_eq!(SERVER.ask(&database, privileges), "t|f|keeper|postgres", "`identify` is not new");
 }
 
 #[actix::test]

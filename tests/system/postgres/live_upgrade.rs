@@ -1,0 +1,231 @@
+//! Upgrades released schemas while an application uses them.
+
+use std::cell::Cell;
+use std::process::Command;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use actix_rt::task::spawn_blocking;
+use actix_rt::time::sleep;
+use futures_util::future::{join, join_all};
+use meshwork_actors::store::postgres::{
+    MIGRATIONS, Migration, PostgresOptions, migrate, migrate_to, migration_sql,
+};
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::released::store_file;
+use meshwork_test_support::wait::eventually;
+use tokio_postgres::{Client, NoTls};
+
+use super::entry_points::{create_views, enqueue_receiver, uses};
+use super::fixtures::{database, released_database};
+
+/// `worker` owns the store, `deployer` migrates it, `app` uses it, and `stranger` must gain nothing.
+const ROLES: &str = "
+    CREATE ROLE worker; CREATE ROLE deployer LOGIN IN ROLE worker; CREATE ROLE app LOGIN; CREATE ROLE stranger;
+    DO $$ DECLARE it text; BEGIN
+        FOR it IN SELECT name FROM pg_settings WHERE name ~ '^(statement|lock|transaction|idle.*session)_timeout$' LOOP
+            EXECUTE format('ALTER ROLE deployer SET %s = 900', it);
+        END LOOP;
+    END $$;
+    ALTER ROLE deployer SET default_transaction_isolation = serializable;
+    ALTER ROLE deployer SET standard_conforming_strings = off";
+
+const GRANTS: &str = "
+    GRANT USAGE ON SCHEMA meshwork TO app;
+    REVOKE ALL ON ALL FUNCTIONS IN SCHEMA meshwork FROM PUBLIC;
+    GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA meshwork TO app WITH GRANT OPTION;
+    GRANT SELECT ON ALL TABLES IN SCHEMA meshwork, public TO app;
+    GRANT SELECT ON ALL SEQUENCES IN SCHEMA meshwork TO app;
+    ALTER DEFAULT PRIVILEGES FOR ROLE deployer GRANT ALL ON TABLES TO stranger;
+    ALTER DEFAULT PRIVILEGES FOR ROLE deployer GRANT ALL ON SEQUENCES TO stranger;
+    ALTER DEFAULT PRIVILEGES FOR ROLE deployer GRANT ALL ON FUNCTIONS TO stranger";
+
+/// Lists each combination of a kind of object, an owner and privileges.
+const PRIVILEGES: &str = "
+    SELECT relkind::text, relowner::regrole, relacl::text FROM pg_class WHERE relnamespace = 'meshwork'::regnamespace
+    UNION SELECT 'f', proowner::regrole, proacl::text FROM pg_proc WHERE pronamespace = 'meshwork'::regnamespace
+    ORDER BY 1, 2, 3";
+
+/// Causes autovacuums of a table and of its TOAST table that take minutes.
+const SLOW_VACUUMS: &str = "
+    ALTER TABLE meshwork.job_states SET (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
+    SELECT count(meshwork.enqueue('old', '1', tenant => 'old')) FROM generate_series(1, 1000);
+    UPDATE meshwork.job_states SET state = 4, finished_ms = due_ms, error = repeat('e', 1500),
+        result = (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 100) n) WHERE tenant = 'old';
+    UPDATE meshwork.job_states SET result = '1' WHERE tenant = 'old'";
+
+static SERVER: LazyLock<Server> = LazyLock::new(|| {
+    let server = Server::start(false);
+    server.set(&[("autovacuum_naptime", "1")]);
+    server.ask("postgres", ROLES);
+    server
+});
+
+fn url(role: &str, database: &str) -> String {
+    format!("postgres://{role}@127.0.0.1:{}/{database}", SERVER.port())
+}
+
+async fn client(role: &str, database: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(&url(role, database), NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    client
+}
+
+async fn until_any(observer: &Client, rows: &str) {
+    eventually(rows, async || !observer.query(rows, &[]).await.unwrap().is_empty()).await;
+}
+
+/// Runs the printed script, and returns its warnings or its error.
+async fn run_printed(role: &str, database: &str, from: usize) -> Result<String, String> {
+    let script = SERVER.folder().join(format!("{database}.sql"));
+    std::fs::write(&script, migration_sql("meshwork", from)).unwrap();
+    let mut psql = Command::new(Server::program("psql"));
+    psql.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-d", &url(role, database), "-f"]).arg(script);
+    let output = spawn_blocking(move || psql.output()).await.unwrap().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    if output.status.success() { Ok(said) } else { Err(said) }
+}
+
+/// Returns a released store that `worker` owns, with the application's views over it.
+fn shared_database(version: usize) -> String {
+    let name = database(&SERVER);
+    let become_worker = format!(
+        "GRANT CREATE ON DATABASE {name} TO worker; ALTER ROLE postgres IN DATABASE {name} SET role = worker"
+    );
+    SERVER.ask("postgres", &become_worker);
+    SERVER.load(&name, &store_file(&format!("postgres-{version}.sql")));
+    SERVER.ask("postgres", &format!("ALTER ROLE postgres IN DATABASE {name} RESET role"));
+    // PostgreSQL 13 has no functions with recorded dependencies.
+    let body = "SELECT meshwork.enqueue('idle', '1')";
+    let create = "CREATE FUNCTION public.welcome() RETURNS uuid LANGUAGE sql";
+    if !SERVER.sql(&name, &format!("{create} BEGIN ATOMIC {body}; END")).status.success() {
+        SERVER.ask(&name, &format!("{create} AS $$ {body} $$"));
+    }
+    SERVER.ask(&name, &[&*enqueue_receiver(), &create_views(version), GRANTS].join(";"));
+    SERVER.ask(&name, SLOW_VACUUMS);
+    name
+}
+
+/// Returns one transaction for each client. The last two use the tables in opposite orders.
+fn transactions(version: usize, round: usize) -> Vec<String> {
+    let uses = uses(version, &(round % 100).to_string());
+    let read = "SELECT id FROM meshwork.job LIMIT 1";
+    let others = [
+        format!("TABLE use_{}", round % uses.len()),
+        format!("SELECT welcome(); {read}"),
+        format!("{read}; SELECT welcome()"),
+    ];
+    uses.iter().map(|it| format!("{it} FROM generate_series(1, 2)")).chain(others).collect()
+}
+
+async fn upgrade_in_use(version: usize, is_printed: bool) {
+    let name = shared_database(version);
+    let (privileges, observer) = (SERVER.ask(&name, PRIVILEGES), client("postgres", &name).await);
+    let vacuums = "
+        SELECT FROM pg_stat_progress_vacuum v JOIN pg_class c ON v.relid IN (c.oid, c.reltoastrelid)
+        WHERE v.datname = current_database() AND c.relname = 'job_states' HAVING count(*) = 2";
+    until_any(&observer, vacuums).await;
+
+    let is_over = Cell::new(false);
+    let clients = (0..transactions(version, 0).len()).map(async |nth| {
+        let (app, mut rng) = (client("app", &name).await, fastrand::Rng::with_seed(nth as u64));
+        let (mut round, mut rounds_after) = (0, 0);
+        while rounds_after < 2 {
+            rounds_after += usize::from(is_over.get());
+            let sql = transactions(version, round).swap_remove(nth);
+            app.batch_execute(&sql)
+                .await
+                .unwrap_or_else(|e| panic!("from {version}, {sql}: {e:?}"));
+            round += 1;
+            sleep(Duration::from_millis(rng.u64(..100))).await;
+        }
+    });
+    let upgrade = async {
+        if is_printed {
+            let is_done = async || {
+                let ran = run_printed("deployer", &name, version).await;
+                ran.inspect_err(|said| assert!(said.contains("is in use by"), "{said}")).is_ok()
+            };
+            eventually("the script gets its locks", is_done).await;
+        } else {
+            migrate(&PostgresOptions::new(&url("deployer", &name)).unwrap()).await.unwrap();
+        }
+        is_over.set(true);
+    };
+    join(join_all(clients), upgrade).await;
+
+    assert_eq!(SERVER.ask(&name, PRIVILEGES), privileges, "from {version}");
+    let app = client("app", &name).await;
+    let views = (0..uses(version, "").len()).map(|nth| format!("TABLE use_{nth}"));
+    for sql in views.chain(uses(MIGRATIONS.len(), "after")) {
+        app.batch_execute(&sql).await.unwrap();
+    }
+    // Frees the workers of autovacuum.
+    SERVER.ask("postgres", &format!("DROP DATABASE {name} WITH (FORCE)"));
+}
+
+#[actix::test]
+async fn an_upgrade_beside_clients_vacuums_and_timeouts_harms_nobody() {
+    for version in 2..MIGRATIONS.len() {
+        for is_printed in [false, true] {
+            upgrade_in_use(version, is_printed).await;
+        }
+    }
+}
+
+#[actix::test]
+async fn the_next_migration_locks_every_table_and_view() {
+    let options = PostgresOptions::new(&SERVER.url(&database(&SERVER))).unwrap();
+    migrate(&options).await.unwrap();
+    let check = Migration::Scripts(&["
+        DO $$ DECLARE missing text; BEGIN
+            PERFORM meshwork.migration_lock();
+            SELECT string_agg(relname, ' ') INTO missing FROM pg_class c
+            WHERE relnamespace = 'meshwork'::regnamespace AND relkind IN ('r', 'v') AND NOT EXISTS (
+                SELECT FROM pg_locks WHERE relation = c.oid AND pid = pg_backend_pid() AND mode = 'AccessExclusiveLock'
+            );
+            ASSERT missing IS NULL, 'add these to migration_lock: ' || missing;
+        END $$;"]);
+    migrate_to(&options, &[MIGRATIONS, &[check]].concat()).await.unwrap();
+}
+
+const LOCK_WAITS: &str = "
+    SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+
+#[actix::test]
+async fn a_blocked_migration_names_its_blocker_lets_it_work_and_can_be_repeated() {
+    let name = released_database(&SERVER, 2);
+    let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
+    app.batch_execute(&enqueue_receiver()).await.unwrap();
+    app.batch_execute("SET application_name = nightly; BEGIN; TABLE meshwork.steps").await.unwrap();
+    // These need the tables that the migration has locked first.
+    let work = async {
+        until_any(&observer, LOCK_WAITS).await;
+        app.batch_execute(&uses(2, "blocker").join(";")).await.unwrap();
+    };
+    let said = join(run_printed("postgres", &name, 2), work).await.0.unwrap_err();
+    assert!(said.contains("is in use by process") && said.contains("nightly"), "{said}");
+    app.batch_execute("COMMIT").await.unwrap();
+    run_printed("postgres", &name, 2).await.unwrap();
+    for from in 0..MIGRATIONS.len() {
+        let said = run_printed("postgres", &name, from).await.unwrap_err();
+        assert!(said.contains("but the database has version"), "{said}");
+    }
+}
+
+#[actix::test]
+async fn an_index_build_names_its_blocker_and_can_be_interrupted() {
+    let name = released_database(&SERVER, 3);
+    let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
+    let snapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = nightly; SELECT";
+    app.batch_execute(snapshot).await.unwrap();
+    let cancel = "
+        SELECT pg_cancel_backend(pid) FROM pg_stat_progress_create_index
+        WHERE datname = current_database() AND phase = 'waiting for old snapshots'";
+    let (ran, ()) = join(run_printed("postgres", &name, 3), until_any(&observer, cancel)).await;
+    let said = ran.unwrap_err();
+    assert!(said.contains("has to wait for process") && said.contains("nightly"), "{said}");
+    app.batch_execute("COMMIT").await.unwrap();
+    run_printed("postgres", &name, 3).await.unwrap();
+    assert_eq!(SERVER.ask(&name, "SELECT count(*) FROM pg_index WHERE NOT indisvalid"), "0");
+}
