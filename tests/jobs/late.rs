@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::{try_join, try_join_all};
+use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{SendSignal, Signal};
@@ -133,6 +134,66 @@ async fn a_deadline_is_compared_with_the_event_and_not_with_the_wake() {
             assert_eq!(result(&test, &ticket).await, end, "{event:?} after {hours} h");
         }
     }
+}
+
+#[actix::test]
+async fn a_join_that_a_late_flow_has_yet_to_reach_keeps_the_order_too() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        cx.sleep("nap", HOUR).await?;
+        let ship = async {
+            cx.receive::<Go<0>>("approved", HOUR).await?;
+            step(&cx, "ship").await
+        };
+        let withdraw = async {
+            cx.receive::<Go<1>>("withdrawn", HOUR).await?;
+            Err(JobError::permanent("withdrawn"))
+        };
+        Ok(try_join(ship, withdraw).await?.1)
+    })
+    .await;
+    test.drain().await;
+    for signal in [SendSignal::new(&ticket, &Go::<1>), SendSignal::new(&ticket, &Go::<0>)] {
+        test.advance(2 * HOUR);
+        test.mesh().signal(signal).await.unwrap();
+    }
+    assert_eq!((result(&test, &ticket).await, log.take()), ("withdrawn".into(), vec![]));
+}
+
+#[actix::test]
+async fn an_event_before_the_deadline_counts_beside_an_open_wait() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        cx.deadline(2 * HOUR).await?;
+        let month = async {
+            cx.sleep("month", HOUR).await?;
+            cx.continue_with(&Flow).await
+        };
+        match cx.run() {
+            1 => Ok(try_join(cx.receive::<Paid>("end", 9 * HOUR), month).await?.1),
+            _ => Ok("done".into()),
+        }
+    })
+    .await;
+    test.drain().await;
+    test.advance(3 * HOUR);
+    assert_eq!(result(&test, &ticket).await, "done");
+}
+
+#[actix::test]
+async fn a_missed_event_in_a_stream_that_is_not_polled_holds_up_no_other_step() {
+    let (test, ticket, log) = start(async |cx: JobContext| {
+        let nap = async |name| cx.sleep(name, HOUR).await.map(|()| name);
+        let mut naps: FuturesUnordered<_> = [nap("a"), nap("b"), nap("c")].into_iter().collect();
+        while let Some(name) = naps.try_next().await? {
+            step(&cx, &format!("after {name}")).await?;
+            cx.receive::<Paid>(&format!("paid {name}"), Duration::ZERO).await?;
+        }
+        Ok("done".into())
+    })
+    .await;
+    test.drain().await;
+    test.advance(HOUR);
+    assert_eq!(result(&test, &ticket).await, "done");
+    assert_eq!(log.take(), ["after a", "after b", "after c"]);
 }
 
 #[actix::test]

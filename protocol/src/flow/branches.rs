@@ -61,7 +61,7 @@ pub(super) struct Branch {
     pub(super) is_spoiled: bool,
     /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
     pub(super) event_ms: Option<u64>,
-    expected: Expected,
+    pub(super) expected: Expected,
     /// Orders the steps as the handler has reached them.
     nth: u64,
     /// Empty for a sleep.
@@ -174,7 +174,7 @@ impl Branches {
         }
     }
 
-    /// Releases no queued step until this wait has been polled.
+    /// Releases no queued step until this reopened wait has been polled.
     pub(super) fn hold_turn(&mut self, name: &str) {
         self.turn_holder = Some(name.into());
     }
@@ -201,7 +201,7 @@ impl Branches {
     /// be suspended soon, it `polls` its waits regularly, because a hint can be lost.
     pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
         let missed = self.first_missed().filter(|_| self.turn_holder.is_none());
-        let missed = missed.map(|(moment, _)| self.missed.delay(now, moment));
+        let missed = missed.map(|(moment, _)| self.delay(now, moment));
         self.waiting().map(|(_, it)| it.rest(now, polls)).chain(missed).min()
     }
 
@@ -227,17 +227,20 @@ impl Branches {
             return Next::Busy;
         }
         let rank = |it: &Branch| if let State::Queued(rank) = it.state { Some(rank) } else { None };
-        if let Some(first) = self.all.values().filter_map(rank).min() {
-            return Next::Release(self.release(|it| it.state == State::Queued(first)));
-        }
-        let next = if !self.is_idle() {
+        let first = self.all.values().filter_map(rank).min();
+        let next = if first.is_some() || !self.is_idle() {
             Next::Busy
         } else if self.all.values().any(|it| it.state == State::Blocked) {
             Next::Stop
         } else {
             Next::Idle
         };
-        self.catch_up(now, next == Next::Idle).unwrap_or(next)
+        if first.is_none_or(|rank| rank == NEW)
+            && let Some(missed) = self.catch_up(now, next == Next::Idle)
+        {
+            return missed;
+        }
+        first.map_or(next, |rank| Next::Release(self.release(|it| it.state == State::Queued(rank))))
     }
 
     /// Parks a sleep or a wait until the events that came before its own have been passed on.
@@ -258,21 +261,29 @@ impl Branches {
         timed.min().map(|(moment, _, name)| (moment, name.clone()))
     }
 
-    /// Releases the steps that have missed nothing, or else the next missed event if it is due.
+    /// Returns how long a busy handler goes on before it gets a missed event.
+    fn delay(&self, now: Instant, moment: Moment) -> Duration {
+        let is_polling = |it: &Branch| it.event_ms.is_some() && it.state == State::Working;
+        self.missed.delay(now, moment, self.all.values().any(is_polling))
+    }
+
+    /// Releases the steps that have missed nothing, or else the next missed event if it is due. After the
+    /// flow's deadline the events come first, because any other step ends the flow.
     fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<Next> {
         let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
         if let Some(question) = self.missed.question(&steps) {
             return Some(Next::Ask(question));
         }
-        let untimed = steps.iter().filter(|(name, it)| self.missed.moment(name, it).is_none());
+        let first = self.first_missed();
+        let untimed = steps.iter().filter(|(name, it)| {
+            self.missed.moment(name, it).is_none() && (!it.is_late || (is_idle && first.is_none()))
+        });
         let mut released: Vec<_> = untimed.map(|(name, _)| Arc::clone(name)).collect();
         if released.is_empty() {
-            let is_due = |moment| is_idle || self.missed.delay(now, moment).is_zero();
-            let (moment, name) = self.first_missed().filter(|(moment, _)| is_due(*moment))?;
+            let (moment, name) = first.filter(|it| is_idle || self.delay(now, it.0).is_zero())?;
             let branch = self.all.get_mut(&name)?;
             branch.event_ms = Some(moment.0);
             self.missed.pass(now, &branch.expected, moment);
-            self.hold_turn(&name);
             released.push(name);
         }
         for name in &released {

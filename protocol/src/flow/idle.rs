@@ -71,6 +71,9 @@ impl Branches {
 
     /// Returns the suspension that replaces a timeout after `limit`, if the flow sleeps or only waits.
     pub fn on_timeout(&self, store_now: Instant, limit: Duration) -> Option<AttemptEnd> {
+        if self.expecting().any(|(_, it)| !it.expected.is_late) {
+            return Some(at_once("catching up with missed events"));
+        }
         let (reason, delay) = self.suspension(store_now).filter(|_| self.outlasts_timeout())?;
         // A branch is unfinished, and must not have to wait for the end of a long sleep.
         Some(AttemptEnd::Snoozed { reason, delay: delay.min(limit) })

@@ -137,13 +137,17 @@ pub struct Journal {
     frontier: Option<usize>,
     /// The work that has followed a setback and left no trace, until the handler has reached it again.
     unreached: BTreeSet<Arc<str>>,
-    /// The error of a signal that no longer decodes, although an earlier attempt may have accepted it.
-    doubt: Option<String>,
+    /// The wait and the error of a signal that does not decode, although an earlier attempt may have accepted it.
+    doubt: Option<(Arc<str>, String)>,
+    /// That wait, if an operator's retry may let the handler go on.
+    overruled: Option<Arc<str>>,
     unsent: Unsent,
     setbacks: Setbacks,
     /// How many failures of each step are in the notes, sent or not.
     failures: BTreeMap<Arc<str>, usize>,
     stop: Option<Stop>,
+    /// Whether an event may have waited for this attempt, so that the later ones may have too.
+    is_behind: bool,
     has_compensations: bool,
     /// Whether the first step has to store the version.
     has_new_version: bool,
@@ -173,6 +177,8 @@ impl Journal {
             frontier: failures().map(|it| it.position).max(),
             unreached: history.followers.values().cloned().collect(),
             doubt: None,
+            overruled: None,
+            is_behind: false,
             unsent: Unsent::after(&flow.steps),
             setbacks: Setbacks::default(),
             failures: history.failures.iter().map(|(it, all)| (it.clone(), all.len())).collect(),
@@ -257,6 +263,8 @@ impl Journal {
                 };
                 (self.rank(step, *position).unwrap_or(unnoted), Some(*position))
             }
+            // The steps inside it may have missed events.
+            _ if self.history.enclosures.contains_key(name) => (ELAPSED, None),
             _ => (self.history.ranks.get(name).copied().unwrap_or(NEW), None),
         };
         if std::mem::take(&mut self.has_new_version) {
@@ -269,7 +277,7 @@ impl Journal {
         }
         self.frontier.take_if(|last| Some(*last) == position);
         let is_next = self.unreplayed.first().copied().unwrap_or(NEW) == rank
-            && (rank != NEW || self.frontier.is_none());
+            && (rank != NEW || (self.frontier.is_none() && self.branches.expecting().count() == 0));
         let state = if is_next || !takes_turns { State::Working } else { State::Queued(rank) };
         self.branches.add(now, name, state, within);
         Ok(())
@@ -279,16 +287,16 @@ impl Journal {
     /// may have missed one itself. `sources` are those that may be ready.
     pub fn expect(&mut self, name: &str, sources: Vec<Source>, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
-        let is_behind = || self.branches.is_parked(name) || self.branches.expecting().count() > 0;
         let is_overdue = match self.steps.get(name) {
             _ if self.history.ranks.contains_key(name) => return,
             Some(Entry::Stored(step, _)) if step.result.is_none() => {
                 step.wakes_in == Some(Duration::ZERO)
             }
-            None if is_late || is_behind() => false,
+            None if is_late || self.is_behind || self.branches.is_parked(name) => false,
             _ => return,
         };
-        if is_overdue || !sources.is_empty() {
+        if is_late || is_overdue || !sources.is_empty() {
+            self.is_behind = true;
             self.branches.expect(name, Expected { sources, is_overdue, is_late });
         }
     }
@@ -361,10 +369,10 @@ impl Journal {
 
     /// Returns `true` if a step may begin. Otherwise the flow has a reason to [stop](Self::stopped).
     pub fn admits(&mut self, name: &str, kind: Kind, it: Circumstances) -> bool {
-        self.check_replay();
         let is_late = self.is_late(self.event_ms(name).unwrap_or(it.unix_ms));
         let is_inside = !self.branches.within(name).is_empty();
         let is_work = matches!(kind, Kind::Work | Kind::Undoable);
+        self.check_replay(is_work);
         if it.is_draining && is_work && !is_inside {
             // This branch is not done, so the run cannot end in this attempt.
             self.stop(Stop::Postponed);

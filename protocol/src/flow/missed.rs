@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::JobId;
+use crate::store::limits::HIDDEN_GRACE;
 use crate::store::mailbox::Source;
 use crate::store::resume::{Events, ReadEvents};
 use crate::time::Instant;
@@ -84,16 +85,20 @@ impl Missed {
     }
 
     /// Returns how long a busy handler goes on before it gets this event.
-    pub(super) fn delay(&self, now: Instant, (at_ms, _): Moment) -> Duration {
+    ///
+    /// While the wait of an earlier event `is_polling`, that is only a grace. The wait may be in a stream
+    /// that the handler will not poll again before it has this event.
+    pub(super) fn delay(&self, now: Instant, (at_ms, _): Moment, is_polling: bool) -> Duration {
         self.latest.map_or(Duration::ZERO, |(latest_ms, since)| {
             let distance = Duration::from_millis(at_ms.saturating_sub(latest_ms));
-            distance.saturating_sub(now.saturating_since(since))
+            let delay = if is_polling { HIDDEN_GRACE } else { distance };
+            delay.saturating_sub(now.saturating_since(since))
         })
     }
 
     /// Notes that a step gets this event. Only a signal is used up by that.
     pub(super) fn pass(&mut self, now: Instant, expected: &Expected, moment: Moment) {
-        self.latest = self.latest.max(Some((moment.0, now)));
+        self.latest = Some((self.latest.map_or(moment.0, |(ms, _)| ms.max(moment.0)), now));
         for source in expected.sources.iter().filter(|it| it.signal_name().is_some()) {
             if let Some(signals) = self.arrivals.get_mut(source) {
                 signals.pop_front_if(|first| *first == moment);

@@ -70,9 +70,10 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
         matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
     });
+    // In doubt, the cancellation takes effect.
     if is_cancelled
         && matches!(end, AttemptEnd::Succeeded(_))
-        && Box::pin(must_be_undone(cx)).await == Ok(true)
+        && Box::pin(must_be_undone(cx)).await != Ok(false)
     {
         flow(cx).verdict = Some(AttemptEnd::Cancelled);
         return AttemptEnd::Cancelled;

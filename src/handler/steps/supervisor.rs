@@ -62,7 +62,7 @@ fn overrule(cx: &JobContext, error: Option<&JobError>) -> Option<JobError> {
     let mut flow = cx.0.steps.get()?;
     flow.origin = error.map(JobError::origin).unwrap_or_default();
     if flow.verdict.is_none() {
-        flow.journal.check_replay();
+        flow.journal.check_replay(false);
     }
     if matches!(flow.journal.stopped(), Some(Stop::Fault(..))) {
         flow.verdict = None;

@@ -68,7 +68,7 @@ impl Journal {
         let setback = self.setback(name, message, Cause::Signal(answer));
         if self.history.rejected.insert(name.into()) {
             if setback.is_replayed && self.frontier.is_some() {
-                self.doubt.get_or_insert_with(|| message.into());
+                self.doubt.get_or_insert_with(|| (name.into(), message.into()));
             } else {
                 self.unsent.push(Note::Rejected(name.into()));
             }
@@ -79,9 +79,14 @@ impl Journal {
     /// Stops a handler that ends or begins new work before it has reached its last stored step, after it
     /// has rejected a signal for the first time. Earlier code accepted that signal, and took another path.
     ///
-    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes.
-    pub fn check_replay(&mut self) {
-        if let Some(error) = self.doubt.take().filter(|_| self.frontier.is_some()) {
+    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes. For the same
+    /// reason they repeat failed steps, so a retry overrules the stop of a handler that `begins_work`.
+    pub fn check_replay(&mut self, begins_work: bool) {
+        if let Some((wait, mut error)) = self.doubt.take().filter(|_| self.frontier.is_some()) {
+            if begins_work {
+                error += "; a retry with unchanged code lets the handler catch this error";
+                self.overruled = Some(wait);
+            }
             self.stop(Stop::Fault(Fault::Undecodable, error));
         }
     }
@@ -229,6 +234,9 @@ impl Journal {
     /// place of one that it has missed, or may miss while it is halted.
     pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
         signals.into_iter().for_each(|signal| self.forget(signal));
+        if let Some(wait) = self.overruled.take() {
+            self.unsent.push(Note::Rejected(wait));
+        }
         let halts =
             fault.is_some() && (self.has_compensations || self.unfinished().next().is_some());
         let has_missed = self.stop == Some(Stop::Deadline) && !self.has_compensations;

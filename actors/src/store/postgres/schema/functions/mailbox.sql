@@ -218,5 +218,5 @@ BEGIN
         UNION ALL SELECT true, u.name, d.wake_ms, u.nth FROM unnest(steps) WITH ORDINALITY u(name, nth) CROSS JOIN LATERAL (
             SELECT w.wake_ms FROM meshwork.steps w WHERE w.job = flow AND w.name = u.name AND w.wake_ms <= c.steady_ms OFFSET 0
         ) d
-    ) e ORDER BY CASE WHEN NOT e.is_step THEN e.ms END, e.nth;
+    ) e WHERE e.ms IS NOT NULL ORDER BY CASE WHEN NOT e.is_step THEN e.ms END, e.nth;
 END $$;
