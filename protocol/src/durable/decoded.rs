@@ -56,7 +56,7 @@ impl Decoded {
     /// Returns the reason why this type cannot read the record.
     pub fn load(codec: &dyn Codec, record: Option<Arc<str>>) -> Result<Self, String> {
         let Some(text) = &record else { return Self::new(codec, None, codec.initial()?) };
-        let Record { format, state: stored, timers, shelf } =
+        let Record { format, state: stored, timers, shelf, guarded } =
             serde_json::from_str(text).map_err(|error| error.to_string())?;
         if format > codec.format() {
             return Err(format!("its format {format} is newer than {}", codec.format()));
@@ -74,8 +74,9 @@ impl Decoded {
             // The last writer did not know the shelved fields, and so has not renamed anything to them.
             let shelved = shelf.as_ref().map(|it| names(&it.fields)).unwrap_or_default();
             let written: Vec<_> = fields.iter().filter(|it| !shelved.contains(&*it.name)).collect();
-            if let Some((found, missing)) =
-                fields::renamed(&within, &decoded.json, &written, &recode)
+            if guarded
+                && let Some((found, missing)) =
+                    fields::renamed(&within, &decoded.json, &written, &recode)
             {
                 return Err(format!(
                     "it has the unknown field `{found}` and lacks `{missing}`; if they are one field, add a \
@@ -150,7 +151,7 @@ impl Decoded {
             |it: &Shelf| u128::from(unix_ms.saturating_sub(it.since_ms)) < SHELF_LIFE.as_millis();
         let shelf = shelf.filter(|it| is_kept(it) && !it.fields.is_empty());
         let (format, timers) = (codec.format(), new_timers.unwrap_or(self.timers));
-        let record = Record { format, state: json, timers, shelf };
+        let record = Record { format, state: json, timers, shelf, guarded: true };
         let state = codec.decode(format, record.state.get()).map_err(not_json)?;
         let saved = Self::new(codec, Some(record.to_json()), state).map_err(not_json)?;
         let Record { state: within, timers, shelf, .. } = record;

@@ -45,6 +45,10 @@ pub struct Record {
     /// The fields of an earlier state that the last writer did not know. They are users' data too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shelf: Option<Shelf>,
+    /// Whether `state` is checked for renamed fields. Version 0.1.2 ignores and omits this. Its programs
+    /// could remove a field and add a similar one, so their states have to open without that check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub guarded: bool,
 }
 
 impl Record {

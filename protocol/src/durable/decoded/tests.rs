@@ -32,7 +32,7 @@ impl<T: Type> Codec for Json<T> {
 type Stored = Option<Arc<str>>;
 
 fn stored(state: &str) -> Stored {
-    Some(format!(r#"{{"format":0,"state":{state}}}"#).into())
+    Some(format!(r#"{{"format":0,"state":{state},"guarded":true}}"#).into())
 }
 
 /// Returns the record after a node with the type `T` has changed it on this day.
@@ -236,4 +236,16 @@ fn values_under_both_names_of_a_field_are_kept_and_reported() {
     let record = change(stored(r#"{"balance":100}"#), 0, |it: &mut Sparse| it.cents = Some(1));
     assert_eq!(read::<BTreeMap<String, u32>>(&record), r#"{"balance":100,"cents":1}"#);
     assert!(refusal::<Balance>(record).contains("shelved field `balance`"));
+}
+
+#[test]
+fn state_of_0_1_2_opens_although_a_field_seems_renamed() {
+    let text = r#"{"format":0,"state":{"visits":3}}"#;
+    let record: Stored = Some(text.into());
+    assert_eq!(change(record.clone(), 0, |_: &mut Cents| ()), record);
+    // A timer that fires writes the record without decoding its state.
+    assert_eq!(&*serde_json::from_str::<Record>(text).unwrap().to_json(), text);
+    let record = change(record, 0, |it: &mut Cents| it.cents += 1);
+    assert_eq!(read::<Cents>(&record), r#"{"cents":1}"#);
+    assert_eq!(read::<BTreeMap<String, u32>>(&record), r#"{"cents":1,"visits":3}"#);
 }

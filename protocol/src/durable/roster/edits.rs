@@ -82,7 +82,14 @@ pub fn replacement(
         RawValue::from_string(state).map_err(|error| ActorError::NotJson(error.to_string()))?;
     let old = old.record.as_deref().and_then(|it| serde_json::from_str::<Record>(it).ok());
     let format = format.or(old.as_ref().map(|it| it.format)).ok_or(ActorError::NoFormat)?;
-    let record =
-        Record { format, state, timers: old.map(|it| it.timers).unwrap_or_default(), shelf: None };
+    // An edited state may still have the fields that version 0.1.2 left in it.
+    let guarded = old.as_ref().is_none_or(|it| it.guarded);
+    let record = Record {
+        format,
+        state,
+        timers: old.map(|it| it.timers).unwrap_or_default(),
+        shelf: None,
+        guarded,
+    };
     Ok(State::default().with(Some(record.to_json()), random))
 }
