@@ -161,8 +161,9 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Returns what identifies an item of a list through a change: its `id`, or else its keys and texts.
-    fn identity(&self) -> Option<String> {
+    /// Returns what identifies an item of a list through a change: its `id`, or else its keys, and its
+    /// other texts if `with_texts` is set.
+    fn identity(&self, with_texts: bool) -> Option<String> {
         let Self::Object(fields) = self else { return None };
         let (mut identity, mut has_key) = (String::new(), false);
         for (name, (_, value)) in fields {
@@ -171,7 +172,7 @@ impl<'a> Json<'a> {
             if is_key && name == "id" {
                 return Some(value.get().to_owned());
             }
-            if is_key || value.get().starts_with('"') {
+            if is_key || (with_texts && value.get().starts_with('"')) {
                 identity.extend([name.as_str(), ":", value.get(), ","]);
             }
             has_key |= is_key;
@@ -235,10 +236,10 @@ fn is_key(name: &str) -> bool {
 }
 
 /// Returns the index of the item with each identity, or `None` if several have it.
-fn identities(items: &[Json<'_>]) -> BTreeMap<String, Option<usize>> {
+fn identities(items: &[Json<'_>], with_texts: bool) -> BTreeMap<String, Option<usize>> {
     let mut found = BTreeMap::<String, Option<usize>>::new();
     for (at, item) in items.iter().enumerate() {
-        if let Some(identity) = item.identity() {
+        if let Some(identity) = item.identity(with_texts) {
             found.entry(identity).and_modify(|it| *it = None).or_insert(Some(at));
         }
     }
@@ -261,12 +262,14 @@ fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
     if gone.is_empty() {
         return places;
     }
-    let (before, after) = (identities(old), identities(new));
+    let indexes = [true, false].map(|it| (it, identities(old, it), identities(new, it)));
     for (item, place) in old.iter().zip(&mut places) {
         // If one of several equal items is gone, nothing shows which are left.
         if gone.contains(item.to_text().get()) {
-            let identity = item.identity().filter(|it| before[it].is_some());
-            *place = identity.and_then(|it| *after.get(&it)?).filter(|at| !is_taken[*at]);
+            *place = indexes.iter().find_map(|(with_texts, before, after)| {
+                let identity = item.identity(*with_texts).filter(|it| before[it].is_some())?;
+                after.get(&identity).copied().flatten().filter(|at| !is_taken[*at])
+            });
         }
     }
     places

@@ -184,6 +184,27 @@ fn field_follows_a_changed_item_only_if_a_key_identifies_it() {
     }
 }
 
+#[test]
+fn field_follows_an_item_whose_text_changes_if_its_keys_are_unique() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Order {
+        order_id: u8,
+        status: String,
+    }
+    for (other, expected) in [(8, [Some(2), Some(1)]), (7, [Some(2), None])] {
+        let orders = serde_json::json!([
+            { "order_id": 7, "status": "open", "off": 1 },
+            { "order_id": other, "status": "sent", "off": 2 },
+        ]);
+        let record = change(stored(&orders.to_string()), 0, |it: &mut Vec<Order>| {
+            it[0].status = "paid".into();
+            it.reverse();
+        });
+        let found: serde_json::Value = read::<serde_json::Value>(&record).parse().unwrap();
+        assert_eq!([0_usize, 1].map(|at| found[at]["off"].as_u64()), expected);
+    }
+}
+
 fn refusal<T: Type>(record: Stored) -> String {
     Decoded::load(&Json::<T>(PhantomData), record).unwrap_err()
 }
