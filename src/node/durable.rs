@@ -132,6 +132,8 @@ impl Mesh {
     /// needs no slot, so a job's handler can call an actor too. If it fails or takes over a second, it is
     /// stored like an enqueued one. Until then, it cannot be looked up or cancelled.
     ///
+    /// A draining node accepts only calls to actors, and only from its handlers and singletons.
+    ///
     /// # Errors
     /// Returns a [`CallError`] if the job is refused or does not succeed, or if the caller is a durable
     /// actor. After an error of the store or the node, call again with a clone of `job`, which has the same
@@ -161,7 +163,8 @@ impl Mesh {
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
         let Some(message) = job.request().filter(|it| is_message(it)) else {
-            let ticket = self.enqueue(job).await?;
+            // A draining node starts no jobs, so its drain could wait for this caller in vain.
+            let ticket = self.accept_job(job, false).await?;
             return Ok(self.outcome(&ticket).await?.into_result()?);
         };
         let (_waiting, handler) = is_in_handler().then(oneshot::channel::<()>).unzip();

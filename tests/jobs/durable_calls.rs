@@ -510,3 +510,24 @@ async fn sent_jobs_children_and_compensations_get_the_attempts_of_another_nodes_
         check(Store::sqlite(folder.path().join("jobs.db"))).await;
     }
 }
+
+#[actix::test]
+async fn a_draining_node_refuses_a_handlers_call_of_a_plain_job() {
+    async fn caller(it: Export, shop: Data<Shop>, cx: JobContext) -> Result<(), JobError> {
+        shop.log.add("export");
+        drop(shop.gate.acquire().await);
+        if let Err(CallError::Enqueue(_)) = cx.mesh()?.call(Enqueue::new(&it)).await {
+            shop.log.add("refused");
+        }
+        Ok(())
+    }
+    let shop = Shop::new();
+    let a = shop.builder("a").job(caller).actor::<Till, Pay>().start().await.unwrap();
+    a.enqueue(Enqueue::new(&Export { calls: true })).await.unwrap();
+    eventually("it runs", async || shop.log.count("export") == 1).await;
+    let (report, ()) = tokio::join!(a.shutdown(HOUR / 60), async {
+        eventually("it drains", async || a.enqueue(to("k", &Pay::Now)).await.is_err()).await;
+        shop.gate.close();
+    });
+    assert!(report.finished && shop.log.count("refused") == 1);
+}

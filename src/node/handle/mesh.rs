@@ -453,11 +453,20 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
+        self.accept_job(job, is_in_handler()).await
+    }
+
+    /// Enqueues a job. A draining node refuses it unless `despite_drain` is set.
+    pub(crate) async fn accept_job<J: Job>(
+        &self,
+        job: Enqueue<J>,
+        despite_drain: bool,
+    ) -> Result<Ticket<J>, EnqueueError> {
         may_send()?;
         if !self.0.wired.deque.connected() {
             return Err(EnqueueError::Stopping);
         }
-        if is_in_handler() {
+        if despite_drain {
             return self.0.enqueuer.enqueue_of_handler(job).await;
         }
         self.0.enqueuer.enqueue(job).await
