@@ -271,7 +271,7 @@ impl TestMesh {
             } else if let Some(backoff) = self.backoff_before(message).await {
                 self.advance(backoff);
             } else {
-                return;
+                return self.mesh.hint_outcome(message).await;
             }
         }
         panic!("messages are still due after {DRAIN_ATTEMPTS_MAX} attempts: does one send itself?");

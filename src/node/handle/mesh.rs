@@ -23,7 +23,7 @@ use meshwork_actors::jobs::messages::{
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{
-    JoinSeeds, MembershipDelivery, ReadLoads, ReadRoundTrips, SetKeyring, SetTags,
+    EndedElsewhere, JoinSeeds, MembershipDelivery, ReadLoads, ReadRoundTrips, SetKeyring, SetTags,
     SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
@@ -160,6 +160,7 @@ struct Handles {
     deque: Addr<DequeOwner>,
     outcomes: Recipient<Await>,
     outcomes_within: Recipient<AwaitWithin>,
+    ended_elsewhere: Recipient<EndedElsewhere>,
     subscribe_jobs: Recipient<SubscribeJobs>,
     table: Arc<arc_swap::ArcSwap<MemberTable>>,
     ring: Arc<arc_swap::ArcSwap<HashRing>>,
@@ -259,6 +260,7 @@ impl Mesh {
             deque: wired.deque,
             outcomes: wired.collector.clone().recipient(),
             outcomes_within: wired.collector.clone().recipient(),
+            ended_elsewhere: wired.collector.clone().recipient(),
             subscribe_jobs: wired.collector.recipient(),
             table: wired.table,
             ring: wired.ring,
@@ -358,6 +360,11 @@ impl Mesh {
     /// Announces the stored messages that callers await, so that a `TestMesh` can run them.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.stored_calls
+    }
+
+    /// Makes the callers that await `job` look up its outcome now.
+    pub(crate) async fn hint_outcome(&self, job: JobId) {
+        _ = self.0.wired.ended_elsewhere.send(EndedElsewhere { jobs: vec![job] }).await;
     }
 
     pub(crate) fn admin(&self) -> Admin<'_> {
