@@ -33,11 +33,14 @@ pub enum CallError {
     #[error(transparent)]
     Failed(#[from] JobFailed),
     /// The calling job and others hold all places of this mesh-wide limit, and each awaits a message that
-    /// needs one. The message is deleted and has left its actor unchanged, so it can be sent again.
+    /// needs one. A message with an explicit id or a unique key stays queued and will run, because another
+    /// producer may rely on it. Any other is withdrawn and has left its actor unchanged, so it can be sent again.
+    /// Its clones are the same message, and are withdrawn with it.
     #[error(
-        "the call was cancelled to end a deadlock: all places under the concurrency limit of {0} are \
+        "the call gave up to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \
-         their handler instead, or send the message as a child with JobContext::start_children"
+         their handler instead, or send the message as a child with JobContext::start_children; \
+         the message stays queued if it has an explicit id or a unique key, and is withdrawn otherwise"
     )]
     Deadlock(LimitTarget),
 }

@@ -8,6 +8,7 @@ use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, shared_lim
 use meshwork_protocol::durable::limits::WAITING_CALLS_MAX;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
+use meshwork_protocol::store::bulk::{CancelUnstarted, Delete};
 use meshwork_protocol::store::mesh_limits::{LimitTarget, ListLimits};
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
 use meshwork_protocol::store::{Lookup, ReadJob, StoreResult};
@@ -41,6 +42,21 @@ impl DeadlockWatch {
             }
         }
         None
+    }
+
+    /// Deletes the message unless it runs or has run, and returns `true` if it is gone.
+    pub(crate) async fn withdraw(&self) -> bool {
+        let (store, job) = (self.store.clone(), self.call.message);
+        // The task outlives a dropped call, whose repeat would otherwise find a cancelled message.
+        let task = tokio::spawn(async move {
+            store.call(CancelUnstarted { jobs: vec![job] }).await.ok()?;
+            let row = store.call(Lookup { jobs: vec![job] }).await.ok()?.pop()?;
+            if row.state != JobState::Cancelled {
+                return None;
+            }
+            store.call(Delete { jobs: vec![job] }).await.ok()?.pop()
+        });
+        matches!(task.await, Ok(Some(_)))
     }
 }
 

@@ -167,6 +167,7 @@ impl Mesh {
             let ticket = self.accept_job(job, false).await?;
             return Ok(self.outcome(&ticket).await?.into_result()?);
         };
+        let is_shared = job.is_shared();
         let (_waiting, handler) = is_in_handler().then(oneshot::channel::<()>).unzip();
         let ticket = match self.enqueuer().call(message, handler).await {
             Reply::Done(result) => {
@@ -177,34 +178,38 @@ impl Mesh {
             Reply::Failed(error) => return Err(EnqueueError::Store(error).into()),
         };
         _ = self.stored_calls().send(ticket.id());
-        Box::pin(self.await_message(&ticket)).await
+        Box::pin(self.await_message(&ticket, is_shared)).await
     }
 
-    /// Awaits the reply to a stored message, unless the calling job is deadlocked with it.
-    async fn await_message<J: Job>(&self, ticket: &Ticket<J>) -> Result<J::Output, CallError> {
+    /// Awaits the reply to a stored message, unless the calling job is deadlocked with it. The message is
+    /// then withdrawn, except if it `is_shared` with other producers.
+    async fn await_message<J: Job>(
+        &self,
+        ticket: &Ticket<J>,
+        is_shared: bool,
+    ) -> Result<J::Output, CallError> {
         let Some(caller) = current_job() else {
             return Ok(self.outcome(ticket).await?.into_result()?);
         };
         let mut watch = DeadlockWatch::new(self.store().clone(), &caller, ticket.id());
         let mut deadlock = None;
-        let limit = loop {
+        loop {
             // The jitter keeps the callers from writing their record at the same time.
             let pause = DEADLOCK_CHECK_EVERY.mul_f64(0.5 + fastrand::f64());
             if let Some(outcome) = self.outcome_within(ticket, pause).await? {
                 return match (outcome, deadlock) {
-                    (Outcome::Cancelled, Some(limit)) => break limit,
+                    (Outcome::Cancelled, Some(limit)) => Err(CallError::Deadlock(limit)),
                     (outcome, _) => Ok(outcome.into_result()?),
                 };
             }
             if let Some(limit) = watch.check().await {
+                if is_shared || watch.withdraw().await {
+                    return Err(CallError::Deadlock(limit));
+                }
+                // The message has started, or is cancelled but not deleted. Its outcome shows which.
                 deadlock = Some(limit);
-                // The outcome shows whether this has worked.
-                _ = self.cancel(ticket).await;
             }
-        };
-        // Otherwise a repeat under the same id would only find the cancelled message.
-        _ = self.delete_jobs(vec![ticket.id()]).await;
-        Err(CallError::Deadlock(limit))
+        }
     }
 
     /// Reads the committed state of a durable actor from the store, or `None` if it has none.

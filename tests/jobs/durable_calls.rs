@@ -531,3 +531,28 @@ async fn a_draining_node_refuses_a_handlers_call_of_a_plain_job() {
     });
     assert!(report.finished && shop.log.count("refused") == 1);
 }
+
+#[actix::test]
+async fn a_deadlock_withdraws_only_a_message_that_no_other_producer_can_name() {
+    async fn caller(
+        _: Export,
+        message: Data<Enqueue<Pay>>,
+        cx: JobContext,
+    ) -> Result<(), JobError> {
+        let reply = cx.mesh()?.call(Enqueue::<Pay>::clone(&message)).await;
+        assert!(matches!(reply, Err(CallError::Deadlock(_))), "{reply:?}");
+        Ok(())
+    }
+    let new = || to("k", &Pay::Now);
+    let cases = [(new(), 1), (new().id(JobId::new()), 2), (new().unique("once"), 2)];
+    join_all(cases.map(async |(message, cents)| {
+        let node = Shop::new().builder("a").data(message.clone()).job(caller);
+        let a = node.actor::<Till, Pay>().start().await.unwrap();
+        a.set_limit(LimitTarget::tenant("*"), Limit::new().concurrency(1)).await.unwrap();
+        a.call(Enqueue::new(&Export { calls: true })).await.unwrap();
+        assert_eq!(a.call(to("k", &Pay::Now)).await.unwrap().cents, cents);
+        a.call(message).await.unwrap();
+        assert_eq!(a.call(to("k", &Pay::Now)).await.unwrap().cents, 3);
+    }))
+    .await;
+}

@@ -550,6 +550,12 @@ impl<J: Job> Enqueue<J> {
         self.is_lossy
     }
 
+    /// Returns `true` if other producers can enqueue the same job, by its explicit id or its unique key.
+    #[doc(hidden)]
+    pub fn is_shared(&self) -> bool {
+        self.names_id || self.request().is_some_and(|it| it.terms.unique.is_some())
+    }
+
     fn set(mut self, f: impl FnOnce(&mut UntypedEnqueue)) -> Self {
         if let Ok(request) = &mut self.request {
             f(request);
