@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, shared_limits};
-use meshwork_protocol::durable::limits::WAITING_CALLS_MAX;
+use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, next_pause, shared_limits};
+use meshwork_protocol::durable::limits::{DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, JobState};
 use meshwork_protocol::store::bulk::{CancelUnstarted, Delete};
@@ -19,21 +20,38 @@ pub(crate) struct DeadlockWatch {
     caller: Arc<JobSpec>,
     call: WaitingCall,
     recorded: BTreeSet<LimitTarget>,
+    pause: Duration,
 }
 
 impl DeadlockWatch {
     pub(crate) fn new(store: StoreHandle, caller: &ClaimedJob, message: JobId) -> Self {
         let call = WaitingCall { caller: caller.spec.id, attempt: caller.attempt, message };
-        Self { store, caller: caller.spec.clone(), call, recorded: BTreeSet::new() }
+        Self {
+            store,
+            caller: caller.spec.clone(),
+            call,
+            recorded: BTreeSet::new(),
+            pause: DEADLOCK_CHECK_EVERY,
+        }
+    }
+
+    /// Returns the time until the next check. The jitter keeps callers from writing their record together.
+    pub(crate) fn pause(&self) -> Duration {
+        self.pause.mul_f64(0.5 + fastrand::f64())
     }
 
     /// Returns the limit under which the call is deadlocked. If the store fails, the next check finds it.
     pub(crate) async fn check(&mut self) -> Option<LimitTarget> {
+        let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
+        self.pause = next_pause(&limits, &self.caller, self.pause);
+        // The message matters only if one of the caller's own limits is reached.
+        if shared_limits(&limits, &self.caller, &self.caller).is_empty() {
+            return None;
+        }
         let message = self.store.call(ReadJob { job: self.call.message }).await.ok()??;
         if message.summary.state == JobState::Running {
             return None;
         }
-        let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
         for (name, places) in shared_limits(&limits, &self.caller, &message.spec) {
             self.recorded.insert(name.clone());
             let (calls, _) = record(&self.store, &name, self.call, true).await.ok()?;

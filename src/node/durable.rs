@@ -7,7 +7,6 @@ use std::time::Duration;
 use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue};
 use meshwork_actors::runtime::work::{current_job, is_in_handler};
 use meshwork_protocol::durable::Reply;
-use meshwork_protocol::durable::limits::DEADLOCK_CHECK_EVERY;
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::Recorded;
 use tokio::sync::oneshot;
@@ -194,9 +193,7 @@ impl Mesh {
         let mut watch = DeadlockWatch::new(self.store().clone(), &caller, ticket.id());
         let mut deadlock = None;
         loop {
-            // The jitter keeps the callers from writing their record at the same time.
-            let pause = DEADLOCK_CHECK_EVERY.mul_f64(0.5 + fastrand::f64());
-            if let Some(outcome) = self.outcome_within(ticket, pause).await? {
+            if let Some(outcome) = self.outcome_within(ticket, watch.pause()).await? {
                 return match (outcome, deadlock) {
                     (Outcome::Cancelled, Some(limit)) => Err(CallError::Deadlock(limit)),
                     (outcome, _) => Ok(outcome.into_result()?),

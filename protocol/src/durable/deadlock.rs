@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::limits::WAITING_CALLS_MAX;
+use super::limits::{DEADLOCK_CHECK_EVERY, DEADLOCK_CHECK_EVERY_MAX, WAITING_CALLS_MAX};
 use crate::id::{JobId, Tenant};
 use crate::job::{JobSpec, JobState};
 use crate::store::JobRow;
@@ -28,6 +29,15 @@ pub fn shared_limits(
         Some((LimitTarget::new(scope, name), places))
     };
     LimitScope::ALL.into_iter().filter_map(shared).collect()
+}
+
+/// Returns the pause before the next check of `caller`, given the `last` one.
+pub fn next_pause(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> Duration {
+    let is_limited = limits.iter().any(|it| {
+        it.limit.concurrency.is_some()
+            && it.target.scope.of(caller).is_some_and(|name| it.target.matches(name))
+    });
+    if is_limited { DEADLOCK_CHECK_EVERY } else { (last * 2).min(DEADLOCK_CHECK_EVERY_MAX) }
 }
 
 /// An attempt that awaits a message.

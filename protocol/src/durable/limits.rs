@@ -97,5 +97,8 @@ pub const CRASHED_TIMER_DELAY_MAX: Duration = Duration::from_secs(86_400);
 /// How often, on average, a job that awaits a stored message checks for a deadlock. Most calls end earlier.
 pub const DEADLOCK_CHECK_EVERY: Duration = Duration::from_secs(1);
 
+/// That pause doubles up to this while the job has no concurrency limit, because only a new one can matter.
+pub const DEADLOCK_CHECK_EVERY_MAX: Duration = Duration::from_secs(30);
+
 /// The maximum number of calls that are recorded as waiting for one limit. Each check reads all their jobs.
 pub const WAITING_CALLS_MAX: usize = 256;
