@@ -174,6 +174,10 @@ impl Mesh {
             }
             Reply::Stored => Ticket::of(job.into_untyped()?.id),
             Reply::Declined => self.enqueue(job).await?,
+            Reply::Overloaded(waited) => {
+                let tenant = job.into_untyped()?.tenant;
+                return Err(EnqueueError::Overloaded { tenant, waited }.into());
+            }
             Reply::Failed(error) => return Err(EnqueueError::Store(error).into()),
         };
         _ = self.stored_calls().send(ticket.id());

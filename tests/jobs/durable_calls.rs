@@ -556,3 +556,26 @@ async fn a_deadlock_withdraws_only_a_message_that_no_other_producer_can_name() {
     }))
     .await;
 }
+
+#[actix::test]
+async fn wait_max_refuses_calls_only_to_the_actor_whose_messages_wait() {
+    let shop = Shop::new();
+    let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
+    let node = shop.builder("a").tenant("default", impatient);
+    let a = node.actor::<Till, Pay>().start().await.unwrap();
+    let first = a.enqueue(to("k", &Pay::Later)).await.unwrap();
+    eventually("the first runs", async || shop.log.count("Later") == 1).await;
+    a.enqueue(to("k", &Pay::Later)).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    a.cancel(&first).await.unwrap();
+    eventually("the second runs", async || shop.log.count("Later") == 2).await;
+    let reply = tokio::time::timeout(HOUR / 60, a.call(to("k", &Pay::Now))).await.unwrap();
+    assert!(
+        matches!(reply, Err(CallError::Enqueue(meshwork::EnqueueError::Overloaded { .. }))),
+        "{reply:?}"
+    );
+    a.call(to("other", &Pay::Now)).await.unwrap();
+    shop.gate.close();
+    eventually("it recovers", async || a.call(to("k", &Pay::Now)).await.is_ok()).await;
+    assert_eq!(a.call(to("k", &Pay::Now)).await.unwrap().cents, 3);
+}

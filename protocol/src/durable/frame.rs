@@ -65,6 +65,8 @@ pub enum Reply {
     Stored,
     /// The host does not take the message, so the caller has to enqueue it.
     Declined,
+    /// The message is refused, because those of its actor wait this long, which exceeds the tenant's maximum.
+    Overloaded(Duration),
     /// The store has failed, and may or may not have the message. Another node gets `Declined` instead.
     #[serde(skip)]
     Failed(StoreError),

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::durable::seats::Lane;
 use crate::durable::turn::Ran;
@@ -138,6 +139,8 @@ pub(super) struct Actor {
     pub(super) cast: Cast,
     pub(super) kept: Option<Kept>,
     pub(super) conflicts: u8,
+    /// How long the leader of the latest turn had waited in the store, or zero if it had no leader.
+    pub(super) waited: Duration,
 }
 
 impl Actor {
@@ -158,6 +161,7 @@ impl Actor {
             cast: Cast::default(),
             kept: None,
             conflicts: 0,
+            waited: Duration::ZERO,
         }
     }
 

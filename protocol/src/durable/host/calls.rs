@@ -77,7 +77,7 @@ impl Host {
         }
     }
 
-    /// Returns the call if it is valid and there is room for it. Otherwise it is declined.
+    /// Returns the call if it is valid and there is room for it. Otherwise it is declined or refused.
     fn admit(
         &mut self,
         caller: (Option<NodeId>, u64),
@@ -96,6 +96,12 @@ impl Host {
             self.send_reply(caller, Reply::Declined);
             return None;
         };
+        if let Some(max) = self.config.sharing.tenants.of(&job.tenant).longest_wait()
+            && let Some(waited) = self.busy.get(&key).map(|it| it.waited).filter(|it| *it > max)
+        {
+            self.send_reply(caller, Reply::Overloaded(waited));
+            return None;
+        }
         *all += insert_units(&job);
         *by_tenant.entry(job.tenant.clone()).or_default() += insert_units(&job);
         Some(Call { caller, key, job: job.into(), number: 0, since: self.now, hops, is_new })

@@ -285,6 +285,7 @@ impl Host {
     fn run(&mut self, actor: &mut Actor) {
         let first = actor.first().expect("an actor without a message reads").clone();
         actor.cast = self.cast(actor, &first);
+        actor.waited = actor.leader.as_ref().map_or(Duration::ZERO, |it| it.job.due_for);
         if let Some(leader) = actor.leader.as_mut().filter(|it| !it.has_begun) {
             leader.has_begun = true;
             self.effects.push_back(Effect::Event(Event::Began(leader.job.clone())));

@@ -154,7 +154,9 @@ impl Jobs {
                         Reply::Declined => {
                             Output::Post(Part::Outside, Message::Deque(ToDeque::Enqueue(job)))
                         }
-                        Reply::Failed(_) => Output::Accepted(job.id, Err(Refused)),
+                        Reply::Overloaded(_) | Reply::Failed(_) => {
+                            Output::Accepted(job.id, Err(Refused))
+                        }
                     });
                 }
                 Effect::Event(Event::Ended { job, disposition, is_answered: false, .. }) => {
