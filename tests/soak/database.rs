@@ -1,0 +1,132 @@
+//! The store under test: its outages, and the sizes of its tables and indexes.
+
+use std::fmt::Display;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use meshwork::Store;
+use meshwork_test_support::postgres::Server;
+use meshwork_test_support::wait::LIMIT;
+use rusqlite::Connection;
+
+use crate::ledger::measure;
+
+const FILE: &str = "jobs.db";
+
+const IS_CHART: &str = "key LIKE 'history %'";
+const POSTGRES_SIZES: &str = "
+    SELECT CASE relkind WHEN 'r' THEN 'table' ELSE 'index' END || '|' || relname || '|' || pg_table_size(oid)
+    FROM pg_class WHERE relnamespace = 'meshwork'::regnamespace AND relkind IN ('r', 'i')";
+const SQLITE_SIZES: &str = "
+    SELECT type || '|' || name || '|' || bytes
+    FROM (SELECT name, sum(pgsize) AS bytes FROM dbstat GROUP BY name) JOIN sqlite_schema USING (name)";
+
+pub(crate) fn store(address: &str) -> Store {
+    if address == FILE { Store::sqlite(FILE) } else { Store::postgres(address).expect("a URL") }
+}
+
+/// Repeats a request through an outage.
+pub(crate) async fn persist<T, E: Display>(request: impl AsyncFn() -> Result<T, E>) -> T {
+    let began = Instant::now();
+    loop {
+        match tokio::time::timeout(LIMIT, request()).await.expect("a request is answered") {
+            Ok(reply) => return reply,
+            Err(error) => assert!(began.elapsed() < LIMIT, "a request keeps failing: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+pub(crate) enum Database {
+    Sqlite,
+    Postgres(Server),
+}
+
+impl Database {
+    pub(crate) fn postgres() -> Self {
+        let server = Server::start(false);
+        // Commits then survive a crash of the server, even without fsync.
+        server.set(&[("synchronous_commit", "on")]);
+        Self::Postgres(server)
+    }
+
+    pub(crate) fn address(&self) -> String {
+        match self {
+            Self::Sqlite => FILE.to_owned(),
+            Self::Postgres(server) => server.tcp_url("postgres"),
+        }
+    }
+
+    /// Restarts the server after `outage`. SQLite has no server, so its file is locked instead.
+    pub(crate) fn interrupt(&self, outage: Duration, is_crash: bool) {
+        match self {
+            Self::Sqlite => {
+                let connection = Connection::open(FILE).expect("the file opens");
+                connection.busy_timeout(LIMIT).expect("a valid timeout");
+                connection.execute_batch("BEGIN EXCLUSIVE").expect("the write lock");
+                thread::sleep(outage);
+            }
+            Self::Postgres(server) => {
+                server.stop(is_crash);
+                thread::sleep(outage);
+                server.restart();
+            }
+        }
+    }
+
+    /// Records the size of every table and index, and the rows of every table.
+    pub(crate) fn measure(&self) {
+        let (sizes, schema, size_of) = match self {
+            Self::Sqlite => (SQLITE_SIZES, "main", "length"),
+            Self::Postgres(_) => (POSTGRES_SIZES, "meshwork", "pg_column_size"),
+        };
+        let (mut tables, mut indexes, mut counts) = (0.0, 0.0, Vec::new());
+        for (kind, name, bytes) in self.query(sizes) {
+            let (mut own_bytes, mut rows) = (bytes, format!("{schema}.{name}"));
+            // The charts have a fixed number of rows, which take a week to fill. They are shown separately.
+            if name.trim_start_matches("meshwork_") == "states" {
+                let sum = format!("SELECT '||' || coalesce(sum({size_of}(record)), 0)");
+                let charts = self.query(&format!("{sum} FROM {rows} WHERE {IS_CHART}"))[0].2;
+                measure("(KiB of the charts)", charts / 1024.0);
+                own_bytes -= charts;
+                if let Ok(file) = fs::metadata(FILE) {
+                    measure("total KiB of the file", (file.len() as f64 - charts) / 1024.0);
+                }
+                rows += &format!(" WHERE NOT {IS_CHART}");
+            }
+            measure(format!("KiB of {kind} {name}"), own_bytes / 1024.0);
+            if kind == "table" {
+                tables += own_bytes;
+                counts.push(format!("SELECT 'rows|{name}|' || count(*) FROM {rows}"));
+            } else {
+                indexes += bytes;
+            }
+        }
+        measure("total KiB of tables", tables / 1024.0);
+        measure("total KiB of indexes", indexes / 1024.0);
+        for (_, name, rows) in self.query(&counts.join(" UNION ALL ")) {
+            measure(format!("rows of {name}"), rows);
+        }
+    }
+
+    /// Runs a query whose rows have the form `KIND|NAME|NUMBER`.
+    fn query(&self, sql: &str) -> Vec<(String, String, f64)> {
+        let rows = match self {
+            // The bundled SQLite is built without `dbstat`.
+            Self::Sqlite => {
+                let options = ["-init", "/dev/null", "-readonly", "-cmd", ".timeout 60000"];
+                let output = Command::new("sqlite3").args(options).args([FILE, sql]).output();
+                let output = output.expect("the program sqlite3 is installed");
+                assert!(output.status.success(), "{sql}: {output:?}");
+                String::from_utf8_lossy(&output.stdout).into_owned()
+            }
+            Self::Postgres(server) => server.ask("postgres", sql),
+        };
+        let parse = |row: &str| {
+            let fields: Vec<_> = row.split('|').collect();
+            (fields[0].to_owned(), fields[1].to_owned(), fields[2].parse().expect("a number"))
+        };
+        rows.lines().map(parse).collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! A process of the shop: a node, and on one of them the visitors whose requests are timed.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use meshwork::DurableActor;
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::database;
+use crate::ledger::{Event, measure};
+use crate::shop::{self, Account, AccountEvent, CUSTOMERS, Quote, Release};
+
+pub(crate) const LEASE: Duration = Duration::from_secs(6);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    pub(crate) name: String,
+    pub(crate) release: Release,
+    /// The index of this node's address.
+    pub(crate) place: usize,
+    pub(crate) addresses: [String; 3],
+    pub(crate) database: String,
+}
+
+/// Prints a line once the node has started, and shuts it down when stdin closes.
+pub(crate) async fn run(setup: Setup) {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
+    let node = Mesh::builder(&setup.name)
+        .bind(&setup.addresses[setup.place])
+        .seeds(&setup.addresses)
+        .store(database::store(&setup.database))
+        .lease_term(LEASE)
+        .slots(8);
+    let mesh = shop::register(node, setup.release).start().await.expect("the node starts");
+    println!("ready");
+    let input = spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink()));
+    let serve = async {
+        for customer in (0..CUSTOMERS).cycle().take_while(|_| !input.is_finished()) {
+            if setup.place == 0 {
+                visit(&mesh, customer).await;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        () = serve => {}
+        reason = mesh.stopped() => panic!("the node stopped by itself: {reason}"),
+    }
+    mesh.shutdown(mesh.drain_limit()).await;
+}
+
+/// Each request follows a pause, so that the operating system schedules all three alike.
+async fn visit(mesh: &Mesh, customer: u64) {
+    timed("baseline", baseline()).await;
+    timed("job", call(mesh, Enqueue::new(&Quote))).await;
+    let visit = Account::message(customer.to_string(), &AccountEvent::Visit);
+    let visits = timed("actor call", call(mesh, visit)).await;
+    Event::Visited { customer, visits }.record();
+}
+
+async fn call<J: Job>(mesh: &Mesh, job: Enqueue<J>) -> J::Output {
+    database::persist(async || mesh.call(job.clone()).await).await
+}
+
+async fn timed<T>(name: &str, request: impl Future<Output = T>) -> T {
+    sleep(Duration::from_millis(200)).await;
+    let began = Instant::now();
+    let output = request.await;
+    measure(format!("latency {name}"), began.elapsed().as_secs_f64() * 1e3);
+    output
+}
+
+/// Does a fixed amount of work without meshwork. Like a request, it computes and waits for other threads.
+async fn baseline() {
+    for _ in 0..8 {
+        let work = || serde_json::json!(Vec::from_iter(0..300)).to_string();
+        spawn_blocking(work).await.expect("the work does not panic");
+    }
+}
