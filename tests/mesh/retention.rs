@@ -5,21 +5,28 @@ use std::time::Duration;
 use meshwork::{Mesh, Retention, Store};
 use meshwork_protocol::store::NewJob;
 use meshwork_protocol::store::limits::SWEEP_MAX;
+use meshwork_protocol::store::retention_policy::Policy;
+use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_test_support::stores::*;
 use meshwork_test_support::wait::eventually;
 
 #[actix::test]
 async fn rules_delete_sooner_and_keep_longer_than_the_default() {
-    prune_under_rules(None).await;
+    prune_under_rules(None, false).await;
 }
 
 #[actix::test]
 async fn a_node_without_rules_follows_the_stored_ones() {
-    tokio::join!(prune_under_rules(Some("b")), prune_under_rules(Some("c")));
+    tokio::join!(prune_under_rules(Some("b"), false), prune_under_rules(Some("c"), false));
+}
+
+#[actix::test]
+async fn a_node_restores_its_lost_rules_before_it_deletes() {
+    prune_under_rules(None, true).await;
 }
 
 /// Starts the node `b` with rules. A `successor` without rules replaces it before any job is old.
-async fn prune_under_rules(successor: Option<&str>) {
+async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
     let t = Subject::sqlite();
     let (store, clock) = (t.store.clone(), &t.clock);
     let [a] = register(&store, ["a"]).await;
@@ -48,6 +55,11 @@ async fn prune_under_rules(successor: Option<&str>) {
         .queue_retention("audit", Retention::indefinite());
     let mut mesh =
         node.handler_retention("ping", Retention::new().until_delivered()).start().await.unwrap();
+    if loses_rules {
+        let old = store.call(ReadTurn::state(Policy::key())).await.unwrap().0;
+        let change = Some((Policy::key(), old.version, old.with(None, 1)));
+        store.call(CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+    }
     if let Some(name) = successor {
         mesh.shutdown(Duration::ZERO).await;
         age_jobs();

@@ -4,8 +4,9 @@
 //! which deletes at most 512 jobs per request and normally uses a third of the store's time. After
 //! each step it lets the store return the freed disk space, at the same pace, unless it is behind.
 //!
-//! Each step reads the stored rules first. Every node also repeats its declaration once a minute, which
-//! ends a disagreement with a departed node and makes up for lost commits.
+//! Each step reads the stored rules first. If they have changed, the node repeats its declaration before it
+//! follows them, because the store may have lost it. Every node also does so once a minute, which ends a
+//! disagreement with a departed node.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -40,8 +41,8 @@ pub(crate) async fn prune(
     store: StoreHandle,
     recipients: RetentionRecipients,
 ) {
-    let (admin, mut known, mut reported) =
-        (Admin::new(&store, None), Periods::default(), Vec::new());
+    let (admin, mut reported) = (Admin::new(&store, None), Vec::new());
+    let mut known: Option<Periods> = None;
     let mut declare_at = Clock.now() + FIRST_AFTER;
     loop {
         let step = pruner.borrow().step().filter(|(_, at)| *at < declare_at);
@@ -52,22 +53,24 @@ pub(crate) async fn prune(
             continue;
         }
         let work = async {
-            let periods = if step.is_some() {
-                admin.retention_periods().await?
-            } else {
-                declare_at = Clock.now() + PRUNE_EVERY;
-                let policy = admin.declare_retention(&me, &declared).await?;
-                reported = report_disagreements(&policy, &me, &reported);
-                policy.periods()
-            };
-            if periods != known {
-                tracing::info!(
-                    "following the stored retention rules, which `meshwork retention` lists"
-                );
-                known = periods.clone();
+            if let Some((step, _)) = step {
+                let stored = Some(admin.retention_periods().await?);
+                if stored == known {
+                    return run_step(step, &pruner, &recipients).await;
+                }
+            }
+            declare_at = Clock.now() + PRUNE_EVERY;
+            let policy = admin.declare_retention(&me, &declared).await?;
+            reported = report_disagreements(&policy, &me, &reported);
+            let periods = policy.periods();
+            if known.as_ref() != Some(&periods) {
+                if known.is_some() || periods != Periods::default() {
+                    tracing::info!(
+                        "following the stored retention rules, which `meshwork retention` lists"
+                    );
+                }
+                known = Some(periods.clone());
                 pruner.send_modify(|it| it.restart(periods.others, periods.rules, Clock.now()));
-            } else if let Some((step, _)) = step {
-                run_step(step, &pruner, &recipients).await?;
             }
             Ok(())
         };
@@ -80,7 +83,9 @@ pub(crate) async fn prune(
                     runbook = "docs/RUNBOOK.md#store-fails",
                     "failed to delete jobs past their retention period; will retry",
                 );
-                pruner.send_modify(|it| it.failed(Clock.now()));
+                if step.is_some() {
+                    pruner.send_modify(|it| it.failed(Clock.now()));
+                }
             }
         }
     }

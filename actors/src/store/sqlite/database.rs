@@ -521,6 +521,8 @@ impl Tx<'_> {
             .optional()?;
         let Some((seq, handlers, queues)) = live else { return Ok(None) };
         self.refresh_queues(queues)?;
+        // Saves a lookup when the owner is also the affinity of a job.
+        self.seqs.borrow_mut().nodes.insert(owner.node.clone(), seq);
         Ok(Some((seq, handlers)))
     }
 
