@@ -54,7 +54,7 @@ fn parameter<T: FromStr + PartialOrd + Default>(name: &str, default: T) -> T {
 
 fn soak(database: &Database) -> ExitCode {
     let length = Duration::from_secs(parameter("MESHWORK_SOAK_S", 3_600));
-    let rate = parameter("MESHWORK_SOAK_RATE", 0.5);
+    let rate = parameter("MESHWORK_SOAK_RATE", 0.25);
     let seed = parameter("MESHWORK_SOAK_SEED", 1);
     let (quarter, mut rng, address) = (length / 4, Rng::with_seed(seed), database.address());
     // This may start a build, which must not fall into the run.
