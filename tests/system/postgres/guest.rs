@@ -238,6 +238,27 @@ async fn signals_are_deduplicated_refused_and_bounded_at_every_isolation_level()
 }
 
 #[actix::test]
+async fn a_committed_signal_answers_a_wait_once_before_any_node_has_delivered_it() {
+    let name = migrated().await;
+    let ask = |sql: &str| SERVER.ask(&name, sql);
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        ask("TRUNCATE meshwork.jobs, meshwork.job_states, meshwork.mail");
+        for (job, expected) in [(id(1), "x"), (id(2), "y")] {
+            ask(&format!("SELECT meshwork.enqueue('idle', '0', id => '{job}', unique_key => 'k')"));
+            ask(&format!(
+                "BEGIN ISOLATION LEVEL {level};
+                 SELECT meshwork.signal(NULL, 's', '1', id, 'idle', 'k') FROM unnest(ARRAY['x', 'y']) id; COMMIT"
+            ));
+            let poll =
+                format!("SELECT signal FROM meshwork.answer_to('{job}', 'signal s', NULL, 9)");
+            assert_eq!(ask(&poll), expected, "{level}");
+            ask("UPDATE meshwork.mail SET is_read = id = 'x'");
+            ask("UPDATE meshwork.job_states SET state = 4");
+        }
+    }
+}
+
+#[actix::test]
 async fn a_commit_is_announced_although_the_server_allows_prepared_transactions() {
     let client = client(&migrated().await).await;
     let job = "SELECT meshwork.enqueue('work', '0')";

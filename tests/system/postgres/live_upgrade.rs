@@ -141,15 +141,21 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
         }
     });
     let upgrade = async {
-        if is_printed {
-            let is_done = async || {
-                let ran = run_printed("deployer", &name, version).await;
-                ran.inspect_err(|said| assert!(said.contains("is in use by"), "{said}")).is_ok()
+        let options = PostgresOptions::new(&url("deployer", &name)).unwrap();
+        // On a busy machine, a timeout can end the session before its first statement. One that
+        // stays in force fails every try, because it is shorter than the wait for a vacuum.
+        let is_done = async || {
+            let ran = if is_printed {
+                run_printed("deployer", &name, version).await.map(drop)
+            } else {
+                migrate(&options).await.map(drop).map_err(|e| e.to_string())
             };
-            eventually("the script gets its locks", is_done).await;
-        } else {
-            migrate(&PostgresOptions::new(&url("deployer", &name)).unwrap()).await.unwrap();
-        }
+            let Err(said) = ran else { return true };
+            let causes = ["is in use by", "timeout", "closed"];
+            assert!(causes.iter().any(|cause| said.contains(cause)), "{said}");
+            false
+        };
+        eventually("the migration finishes", is_done).await;
         is_over.set(true);
     };
     join(join_all(clients), upgrade).await;
@@ -211,6 +217,21 @@ async fn a_blocked_migration_names_its_blocker_lets_it_work_and_can_be_repeated(
         let said = run_printed("postgres", &name, from).await.unwrap_err();
         assert!(said.contains("but the database has version"), "{said}");
     }
+}
+
+#[actix::test]
+async fn a_first_request_that_waits_for_a_migration_gets_an_error_that_nodes_retry() {
+    let name = released_database(&SERVER, 2);
+    let (node, observer) = (client("postgres", &name).await, client("postgres", &name).await);
+    let (migrator, script) = (client("postgres", &name).await, migration_sql("meshwork", 2));
+    migrator.batch_execute(script.strip_suffix("COMMIT;\n").unwrap()).await.unwrap();
+    let commit = async {
+        until_any(&observer, &format!("{LOCK_WAITS} AND query LIKE '%upcoming%'")).await;
+        migrator.batch_execute("COMMIT").await.unwrap();
+    };
+    let request = node.batch_execute("SELECT meshwork.upcoming(0, 'a', NULL)");
+    let error = join(request, commit).await.0.unwrap_err();
+    assert_eq!(error.code().unwrap().code(), "MW003", "{error:?}");
 }
 
 #[actix::test]

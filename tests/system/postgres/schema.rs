@@ -126,7 +126,9 @@ async fn migrated_definitions(database: &str) -> Vec<String> {
     let url = SERVER.url(database);
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
     // An upgrade keeps these for the statements and views that refer to them.
-    let retired = "SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'";
+    let retired = "
+        SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'
+        UNION ALL SELECT 'DROP TYPE ' || oid::regclass || ' CASCADE;' FROM pg_class WHERE relname ~ '_before_migration$'";
     SERVER.ask(database, &SERVER.ask(database, retired));
     let dump = Command::new(Server::program("pg_dump")).args(["-s", &url]).output().unwrap();
     assert!(dump.status.success(), "{dump:?}");

@@ -5,18 +5,35 @@
 DO $$ BEGIN PERFORM meshwork.migration_lock(); END $$;
 UPDATE meshwork.store SET epoch = epoch + 1;
 
+-- A composite type cannot be replaced, and neither can the functions that have one in their signature. The old type stays
+-- under another name until the next migration, because a session's first call of a function may be waiting to open it.
+DO $$
+DECLARE
+    it record;
+    dependant regprocedure;
+BEGIN
+    -- The schema may be shared with an application, whose types can have these names until a version takes them.
+    FOR it IN
+        SELECT t.oid, t.typarray, t.typname, t.typname || '_before_migration' AS retired FROM (VALUES
+            (2, '{backlog, caller, candidate, claim, gating, range, search}'::name[]),
+            (3, '{admission, due_level, head, insertion, rival}'),
+            (4, '{opened}')
+        ) v(since, names) JOIN pg_type t ON t.typname = ANY (v.names) AND t.typnamespace = 'meshwork'::regnamespace
+        WHERE v.since <= (SELECT version FROM meshwork.store)
+    LOOP
+        FOR dependant IN
+            SELECT DISTINCT d.objid FROM pg_depend d
+            WHERE d.classid = 'pg_proc'::regclass AND d.refclassid = 'pg_type'::regclass AND d.refobjid IN (it.oid, it.typarray)
+        LOOP
+            EXECUTE format('DROP FUNCTION %s', dependant);
+        END LOOP;
+        EXECUTE format('DROP TYPE IF EXISTS meshwork.%I CASCADE', it.retired);
+        EXECUTE format('ALTER TYPE meshwork.%I RENAME TO %I', it.typname, it.retired);
+    END LOOP;
+END $$;
+
 DO $$ BEGIN
-    -- A composite type cannot be replaced. This also drops the functions that have one in their signature. The schema
-    -- may be shared with an application, whose types can have these names until version 2 takes them.
-    IF (SELECT version FROM meshwork.store) >= 2 THEN
-        DROP TYPE IF EXISTS meshwork.backlog, meshwork.caller, meshwork.candidate, meshwork.claim,
-            meshwork.gating, meshwork.range, meshwork.search CASCADE;
-    END IF;
-    IF (SELECT version FROM meshwork.store) >= 4 THEN
-        DROP TYPE IF EXISTS meshwork.opened CASCADE;
-    END IF;
     IF (SELECT version FROM meshwork.store) >= 3 THEN
-        DROP TYPE IF EXISTS meshwork.admission, meshwork.due_level, meshwork.head, meshwork.insertion, meshwork.rival CASCADE;
         DROP FUNCTION IF EXISTS meshwork.next_signal(uuid, text), meshwork.answer_to(meshwork.steps),
             meshwork.poll_wait(meshwork.steps, bigint, bigint), meshwork.wake(meshwork.job_states, bigint),
             meshwork.tie_jobs(uuid, text, text, json, text[], jsonb), meshwork.compensate(uuid, uuid[]),

@@ -69,9 +69,11 @@ DECLARE
 BEGIN
     FOREACH of_source IN ARRAY string_to_array(awaits, chr(10)) LOOP
         IF of_source LIKE 'signal %' THEN
-            -- Concurrent senders may have stored a signal twice.
-            SELECT m.ready_ms, m.id, m.payload, octet_length(m.payload)::bigint AS bytes, 1 AS count INTO next FROM meshwork.mail m
+            -- Concurrent senders may have stored a signal twice. An unchecked one may repeat a signal that another job has received.
+            SELECT coalesce(m.ready_ms, meshwork.steady_ms(m.at_ms)) AS ready_ms, m.id, m.payload, octet_length(m.payload)::bigint AS bytes, 1 AS count
+            INTO next FROM meshwork.mail m
             WHERE meshwork.is_pending(m) AND m.job::text || m.source = of_job::text || of_source
+                AND (m.ready_ms IS NOT NULL OR NOT EXISTS (SELECT FROM meshwork.mail r WHERE r.address = m.address AND r.is_read OFFSET 0))
                 AND NOT EXISTS (SELECT FROM meshwork.mail r WHERE meshwork.is_signal(r, of_job, of_source, m.id) AND r.is_read OFFSET 0)
             ORDER BY m.seq LIMIT 1;
         ELSE

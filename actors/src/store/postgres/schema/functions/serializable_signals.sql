@@ -1,6 +1,6 @@
 -- Signals from a serializable transaction. Two such transactions abort each other if each reads an index page that the
 -- other writes. The sender therefore only adds its signal, and the next claim or lease renewal checks it for repeats.
--- Until then the signal has no `ready_ms`, so it keeps its place in the mailbox but answers no wait.
+-- Until then the signal has no `ready_ms`, and `answer_to` checks it for a wait that is polled first.
 
 -- Returns the unfinished job with this id or unique key, if its mailbox is known to have room. An insert that conflicts
 -- finds the row without a predicate lock, and is rolled back. If the row is busy or has changed, it has to be read.
