@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix_rt::Arbiter;
+use futures_util::FutureExt;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::durable::deadlock::{WaitingCall, WaitingCalls, next_pause, shared_limits};
 use meshwork_protocol::durable::limits::{DEADLOCK_CHECK_EVERY, WAITING_CALLS_MAX};
@@ -65,25 +67,29 @@ impl DeadlockWatch {
     /// Deletes the message unless it runs or has run, and returns `true` if it is gone.
     pub(crate) async fn withdraw(&self) -> bool {
         let (store, job) = (self.store.clone(), self.call.message);
-        // The task outlives a dropped call, whose repeat would otherwise find a cancelled message.
-        let task = tokio::spawn(async move {
+        let task = async move {
             store.call(CancelUnstarted { jobs: vec![job] }).await.ok()?;
             let row = store.call(Lookup { jobs: vec![job] }).await.ok()?.pop()?;
             if row.state != JobState::Cancelled {
                 return None;
             }
             store.call(Delete { jobs: vec![job] }).await.ok()?.pop()
-        });
-        matches!(task.await, Ok(Some(_)))
+        };
+        // The task outlives a dropped call, whose repeat would otherwise find a cancelled message.
+        let task = task.boxed().shared();
+        if let Some(arbiter) = Arbiter::try_current() {
+            arbiter.spawn(task.clone().map(drop));
+        }
+        task.await.is_some()
     }
 }
 
 impl Drop for DeadlockWatch {
     fn drop(&mut self) {
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let Some(arbiter) = Arbiter::try_current() else { return };
         for name in std::mem::take(&mut self.recorded) {
             let (store, call) = (self.store.clone(), self.call);
-            runtime.spawn(async move {
+            arbiter.spawn(async move {
                 for _ in 0..WAITING_CALLS_MAX {
                     let Ok((_, false)) = record(&store, &name, call, false).await else { break };
                 }

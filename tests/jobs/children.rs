@@ -83,7 +83,10 @@ async fn a_batch_is_accepted_during_a_drain() {
     let late = async |_: Parent, begun: Data<Arc<Notify>>, cx: JobContext| {
         begun.notify_one();
         cx.shutting_down().await;
-        while cx.mesh()?.enqueue(leaf("before the drain")).await.is_ok() {}
+        // Another task is refused once the node has closed.
+        let mesh = cx.mesh()?;
+        actix::spawn(async move { while mesh.enqueue(leaf("before the drain")).await.is_ok() {} })
+            .await?;
         cx.enqueue_batch(Batch::new().with(cx.child("late", leaf("late")))).await?;
         Ok::<_, JobError>(())
     };

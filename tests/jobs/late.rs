@@ -80,7 +80,8 @@ impl Plan {
 #[actix::test]
 async fn a_flow_that_wakes_late_gets_its_events_in_their_order() {
     for seed in 0..40 {
-        let (plan, began) = (Plan::new(seed), SystemTime::now());
+        // The test's clock has whole milliseconds, so it may begin before the present time.
+        let (plan, began) = (Plan::new(seed), SystemTime::now() - Duration::from_secs(1));
         let copy = plan.clone();
         let (test, ticket, log) = start(move |cx| copy.clone().run(began, cx)).await;
         test.drain().await;

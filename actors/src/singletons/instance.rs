@@ -30,9 +30,9 @@ pub type Forward<A> = fn(&str) -> Result<Letter<A>, String>;
 type Inbox<A> = Rc<RefCell<VecDeque<(Envelope<A>, oneshot::Sender<()>)>>>;
 
 /// Passes calls to the actor whenever it is polled and takes messages.
-struct Delivery<A: Actor>(Inbox<A>);
+struct InboxReader<A: Actor>(Inbox<A>);
 
-impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Delivery<A> {
+impl<A: Actor<Context = Context<A>>> ActorFuture<A> for InboxReader<A> {
     type Output = ();
 
     fn poll(
@@ -68,7 +68,7 @@ pub fn instance<A: Actor<Context = Context<A>>>(
     messages: BTreeMap<&'static str, Forward<A>>,
 ) -> Box<dyn Instance> {
     let (mut ctx, inbox) = (Context::<A>::new(), Inbox::<A>::default());
-    ctx.spawn(Delivery(inbox.clone()));
+    ctx.spawn(InboxReader(inbox.clone()));
     Box::new(Typed { life: Some(ctx.into_future(actor)), inbox, messages })
 }
 

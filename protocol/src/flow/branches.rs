@@ -200,14 +200,17 @@ impl Branches {
     /// Returns the time until a sleep or a wait has to be [roused](Self::rouse). If the flow will not
     /// be suspended soon, it `polls` its waits regularly, because a hint can be lost.
     pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
-        let missed = self.first_missed().filter(|_| self.turn_holder.is_none());
-        let missed = missed.map(|(moment, _)| self.delay(now, moment));
-        self.waiting().map(|(_, it)| it.rest(now, polls)).chain(missed).min()
+        let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
+        let live = self.waiting().filter(|(_, it)| it.is_racing || missed.is_none());
+        let missed = missed.filter(|_| self.turn_holder.is_none());
+        live.map(|(_, it)| it.rest(now, polls)).chain(missed).min()
     }
 
-    /// Lets the sleeps and waits go on whose time has come, and returns them.
+    /// Lets the sleeps and waits go on whose time has come, and returns them. Missed events go first.
     pub fn rouse(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
-        self.release(|it| it.state == State::Waiting && it.rest(now, polls).is_zero())
+        let has_caught_up = self.first_missed().is_none();
+        let is_due = |it: &Branch| (has_caught_up || it.is_racing) && it.rest(now, polls).is_zero();
+        self.release(|it| it.state == State::Waiting && is_due(it))
     }
 
     fn release(&mut self, is_due: impl Fn(&Branch) -> bool) -> Vec<Arc<str>> {

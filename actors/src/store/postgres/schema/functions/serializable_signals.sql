@@ -8,6 +8,7 @@ CREATE OR REPLACE FUNCTION meshwork.probe_receiver(job uuid, of_handler text, of
 LANGUAGE plpgsql SET lock_timeout = {LOCK_WAIT_MS} AS $$
 DECLARE
     receiver uuid;
+    c record := meshwork.clock();
 BEGIN
     -- The new rows are marked as crowded, so that they are not taken for a receiver.
     IF job IS NOT NULL THEN
@@ -19,7 +20,7 @@ BEGIN
         INSERT INTO meshwork.job_states AS s (id, stamp, due_ms, token, affinity, handler, priority, state, due_by, tenant, is_crowded, unique_of, unique_key)
         VALUES (gen_random_uuid(), 0, 0, 0, {ANY_NODE}, 0, 0, {SCHEDULED}, {HIDDEN}, of_tenant, true, of_handler, key)
         ON CONFLICT (unique_of, tenant, unique_key) WHERE unique_key IS NOT NULL AND state IN ({UNFINISHED}) DO UPDATE SET stamp = s.stamp
-        RETURNING CASE WHEN s.is_crowded IS NULL THEN s.id END INTO receiver;
+        RETURNING CASE WHEN s.is_crowded IS NULL AND meshwork.is_expired(s, c.unix_ms, c.steady_ms) IS NOT TRUE THEN s.id END INTO receiver;
     END IF;
     RAISE SQLSTATE 'MW004';
 EXCEPTION
@@ -28,6 +29,7 @@ EXCEPTION
         SELECT s.id FROM meshwork.job_states s WHERE s.id = coalesce(job, (
             SELECT h.id FROM meshwork.job_states h
             WHERE h.unique_of = of_handler AND h.tenant = of_tenant AND h.unique_key = key AND h.state IN ({UNFINISHED})
+                AND meshwork.is_expired(h, c.unix_ms, c.steady_ms) IS NOT TRUE
         )) AND s.is_crowded IS NULL AND s.state + 0 IN ({UNFINISHED})
     );
 END $$;
