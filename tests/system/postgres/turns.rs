@@ -24,7 +24,7 @@ const MORE: Closed = Closed::Done { has_more: true, undelivered: Vec::new() };
 
 /// Parts of the `Bind` messages of the two functions, which are recognized by their numbers of parameters.
 const OPEN_TURNS: &str = "\0\0\x08\0\x01\0\x01\0\x01";
-const CLOSE_TURNS: &str = "\0\0\x16\0\x01\0\x01\0\x01";
+const CLOSE_TURNS: &str = "\0\0\x17\0\x01\0\x01\0\x01";
 
 /// A call that follows no read, and raises the version of the state by one.
 pub(super) fn counting(n: u64, key: &str, known: i64) -> CloseTurn {
