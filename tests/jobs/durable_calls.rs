@@ -570,10 +570,7 @@ async fn wait_max_refuses_calls_only_to_the_actor_whose_messages_wait() {
     a.cancel(&first).await.unwrap();
     eventually("the second runs", async || shop.log.count("Later") == 2).await;
     let reply = tokio::time::timeout(HOUR / 60, a.call(to("k", &Pay::Now))).await.unwrap();
-    assert!(
-        matches!(reply, Err(CallError::Enqueue(meshwork::EnqueueError::Overloaded { .. }))),
-        "{reply:?}"
-    );
+    assert!(matches!(reply, Err(CallError::Enqueue(EnqueueError::Overloaded { .. }))), "{reply:?}");
     a.call(to("other", &Pay::Now)).await.unwrap();
     shop.gate.close();
     eventually("it recovers", async || a.call(to("k", &Pay::Now)).await.is_ok()).await;

@@ -338,7 +338,7 @@ impl Handler<AuditClaims> for ActorHost {
         AuditClaims(mut audit): AuditClaims,
         _: &mut Self::Context,
     ) -> Self::Result {
-        self.driver.machine().audit(&mut audit);
+        self.driver.machine_mut().audit(&mut audit);
         MessageResult(audit)
     }
 }

@@ -30,6 +30,7 @@ use super::outbox::Outbox;
 use super::readers::Readers;
 use super::record::type_of;
 use super::seats::Seats;
+use super::stranded::Stranded;
 use crate::fair::{Gates, Sharing};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Owner, Tenant};
@@ -132,6 +133,7 @@ pub struct Host {
     closes: Outbox<Arc<CloseTurn>>,
     starts: Outbox<Claim>,
     ends: Outbox<Ending>,
+    stranded: Stranded,
 
     effects: VecDeque<Effect>,
 }
@@ -182,6 +184,7 @@ impl Host {
             closes: Outbox::default(),
             starts: Outbox::default(),
             ends: Outbox::default(),
+            stranded: Stranded::default(),
             effects: VecDeque::new(),
             config,
             owner,
@@ -204,8 +207,9 @@ impl Host {
     }
 
     /// Removes the claims that the host holds from an audit.
-    pub fn audit(&self, audit: &mut Audit) {
+    pub fn audit(&mut self, audit: &mut Audit) {
         audit.confirm(&self.claims().collect(), self.opens.in_flight_since());
+        self.stranded.audited(self.now, audit.stranded(), self.opens.in_flight_since());
     }
 
     fn number(&mut self) -> u64 {

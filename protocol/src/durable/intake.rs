@@ -3,7 +3,7 @@
 //! It polls, follows affinity and shares mesh-wide limits by the same rules as the dispatcher does for jobs.
 //! Its claims skip every other handler, so no backlog of jobs is in their way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(super) struct Intake {
     claim: Option<(usize, News)>,
     /// What the last claim skipped for lack of seats.
     skipped: Option<AtLimit>,
+    /// The owners that were nudged a moment ago, each with the time.
+    nudged: BTreeMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
     pub(super) errands: Vec<Errand>,
@@ -66,6 +68,7 @@ impl Intake {
             places: Places::default(),
             claim: None,
             skipped: None,
+            nudged: BTreeMap::new(),
             busy_until: Instant::ZERO,
             paused_until: None,
             errands: Vec::new(),
@@ -167,8 +170,15 @@ impl Intake {
             (self.skipped.is_some(), false),
             &mesh.roles,
         );
+        // An owner without room answers a nudge by waking its peers, which must not nudge it again.
+        self.nudged.retain(|node, at| {
+            let since = now.saturating_since(*at);
+            since < IDLE_CLAIM_PAUSE
+                && left.iter().any(|it| it.node == *node && it.due_for >= since)
+        });
         // A route would also take over the ordinary jobs of a busy owner.
-        let (owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
+        let (mut owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
+        owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);
         self.errands.extend(route.map(Errand::Route));
         for (lane, Rival { priority, seq }) in rivals {

@@ -21,6 +21,7 @@ pub mod roster;
 mod seats;
 mod shards;
 pub mod singleton;
+mod stranded;
 mod turn;
 
 pub use cache::Cache;

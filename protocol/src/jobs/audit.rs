@@ -40,6 +40,11 @@ impl Audit {
         Self { generation, sent_at, listed, forgotten, stranded, disowned, starting_since }
     }
 
+    /// Iterates over the running claims that nobody has confirmed.
+    pub(crate) fn stranded(&self) -> impl Iterator<Item = Claim> {
+        self.stranded.iter().map(|it| it.claim)
+    }
+
     /// Removes claims that the node holds. `starting_since` is the time of an unanswered request that may
     /// have started others.
     pub(crate) fn confirm(&mut self, held: &BTreeSet<Claim>, starting_since: Option<Instant>) {

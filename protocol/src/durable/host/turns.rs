@@ -179,7 +179,13 @@ impl Host {
         request.probe.iter().for_each(|job| self.set_clearance(job, Some(!is_restricted)));
         actor.known.timers = timers;
         actor.known.is_clear = next == Next::Nothing && actor.stirred == Stirred::No;
-        match next {
+        let claim = match &next {
+            Next::Message(job) => Some(job.claim()),
+            Next::Held => request.held,
+            _ => None,
+        };
+        let is_given_up = claim.is_some_and(|claim| self.stranded.is_given_up(claim));
+        match if is_given_up { Next::Blocked } else { next } {
             Next::Nothing => actor.leader = None,
             Next::Held => {}
             Next::Message(job) => {
