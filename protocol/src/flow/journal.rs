@@ -255,6 +255,10 @@ impl Journal {
             (Some(failure), _) => (failure.rank, Some(failure.position)),
             (_, Some(Entry::Passed)) => return Err(StepError::Duplicate(name.into())),
             (_, Some(Entry::Stored(step, position))) => {
+                // Once it has its answer, the wait's position would rank it before later results.
+                if !step.awaits.is_empty() && self.frontier != Some(*position) {
+                    self.unsent.hurry();
+                }
                 let unnoted = match kind {
                     Kind::Sleep(length) if step.wakes_in == Some(Duration::ZERO) => {
                         ELAPSED + step.at_ms + micros(length) / 1_000

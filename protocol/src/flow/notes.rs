@@ -198,6 +198,11 @@ impl Unsent {
         self.notes.push((Note::Passed(step), is_concurrent));
     }
 
+    /// Has all notes stored before new work begins.
+    pub(super) fn hurry(&mut self) {
+        self.notes.last_mut().into_iter().for_each(|(_, is_urgent)| *is_urgent = true);
+    }
+
     /// Drops the unsent failures of a step, and returns their number.
     pub(super) fn withdraw(&mut self, name: &str) -> usize {
         let before = self.notes.len();
