@@ -1,5 +1,6 @@
-//! What a job can learn about its ancestors, and the compensations that their serial keys rule out.
+//! What a job can learn about its ancestors, and what follows for its compensations.
 
+use super::limits::CHECKED_ANCESTORS_MAX;
 use super::requests::Request;
 use crate::id::JobId;
 
@@ -43,4 +44,55 @@ pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a s
     let below = &line[..line.iter().position(has_key)?];
     let keys = below.iter().flat_map(|it| it.key.iter().map(|(_, key)| key).chain(&it.undo_keys));
     keys.map(String::as_str).find(|other| *other != key)
+}
+
+/// The decision of [`must_be_undone`], or what has to be read first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoCheck {
+    /// The [`Kin`] of this job has to be added to the line.
+    NeedsKin(JobId),
+    /// The decision depends on whether the job has compensations.
+    NeedsCompensations,
+    /// Whether the job must be undone.
+    Decided(bool),
+}
+
+/// Decides whether a cancelled `job` must be undone although its handler has succeeded. It must if it
+/// has compensations, and was cancelled together with an ancestor.
+///
+/// `line` lists the job and then its ancestors, as far as this function has requested them.
+pub fn must_be_undone(job: JobId, line: &[Kin], has_compensations: Option<bool>) -> UndoCheck {
+    let Some((own, ancestors)) = line.split_first() else { return UndoCheck::NeedsKin(job) };
+    // The job's own mark outlasts a deleted ancestor.
+    if own.is_undone || ancestors.iter().any(|it| it.is_cancelled) {
+        return has_compensations.map_or(UndoCheck::NeedsCompensations, UndoCheck::Decided);
+    }
+    let last = ancestors.last().unwrap_or(own);
+    let next = last.parent.filter(|_| last.is_attached && ancestors.len() < CHECKED_ANCESTORS_MAX);
+    next.map_or(UndoCheck::Decided(false), UndoCheck::NeedsKin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::UndoCheck::{Decided, NeedsCompensations, NeedsKin};
+    use super::*;
+
+    #[test]
+    fn only_a_job_with_compensations_is_undone_with_its_attached_ancestors() {
+        let (job, parent) = (JobId::from_bytes([1; 16]), JobId::from_bytes([2; 16]));
+        let child = || Kin { parent: Some(parent), is_attached: true, ..Kin::default() };
+        let cancelled = || Kin { is_cancelled: true, ..Kin::default() };
+        for (line, has_compensations, expected) in [
+            (vec![], None, NeedsKin(job)),
+            (vec![cancelled()], None, Decided(false)),
+            (vec![child(), Kin { is_attached: false, ..child() }], None, Decided(false)),
+            (vec![child(); CHECKED_ANCESTORS_MAX], None, NeedsKin(parent)),
+            (vec![child(); CHECKED_ANCESTORS_MAX + 1], None, Decided(false)),
+            (vec![Kin { is_undone: true, ..Kin::default() }], None, NeedsCompensations),
+            (vec![child(), cancelled()], Some(false), Decided(false)),
+            (vec![child(), child(), cancelled()], Some(true), Decided(true)),
+        ] {
+            assert_eq!(must_be_undone(job, &line, has_compensations), expected, "{line:?}");
+        }
+    }
 }

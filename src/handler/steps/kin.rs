@@ -4,7 +4,7 @@ use meshwork_protocol::flow::{Fault, Stop};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::kin::{Kin, ReadKin, blocked_key};
+use meshwork_protocol::store::kin::{Kin, ReadKin, UndoCheck, blocked_key, must_be_undone};
 use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
 use meshwork_protocol::store::runs::ReadFlow;
 
@@ -49,19 +49,21 @@ pub(super) async fn check_compensation(
     }))
 }
 
-/// Returns `true` if the job has compensations, and was cancelled together with an ancestor.
-async fn must_be_undone(cx: &JobContext) -> StoreResult<bool> {
+/// Reads what [`must_be_undone`] needs, and returns its decision.
+async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     let store = cx.0.extensions.get::<StepStore>();
     let Some(StepStore::Node(store)) = store.as_deref() else { return Ok(false) };
-    let mut kin = read(cx, cx.id()).await?;
-    // This mark outlasts a deleted ancestor.
-    let mut is_abandoned = kin.is_undone;
-    for _ in 0..CHECKED_ANCESTORS_MAX {
-        let Some(parent) = kin.parent.filter(|_| kin.is_attached && !is_abandoned) else { break };
-        kin = read(cx, parent).await?;
-        is_abandoned = kin.is_cancelled;
+    let (job, mut line, mut has_compensations) = (cx.id(), Vec::new(), None);
+    loop {
+        match must_be_undone(job, &line, has_compensations) {
+            UndoCheck::NeedsKin(next) => line.push(read(cx, next).await?),
+            UndoCheck::NeedsCompensations => {
+                has_compensations =
+                    Some(ask(&store.flow, ReadFlow { job }).await?.has_compensations);
+            }
+            UndoCheck::Decided(answer) => return Ok(answer),
+        }
     }
-    Ok(is_abandoned && ask(&store.flow, ReadFlow { job: cx.id() }).await?.has_compensations)
 }
 
 /// Replaces the success of an attached child that has to be compensated with its ancestor, or whose
@@ -73,7 +75,7 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
     // In doubt, the cancellation takes effect.
     if is_cancelled
         && matches!(end, AttemptEnd::Succeeded(_))
-        && Box::pin(must_be_undone(cx)).await != Ok(false)
+        && Box::pin(check_undo(cx)).await != Ok(false)
     {
         flow(cx).verdict = Some(AttemptEnd::Cancelled);
         return AttemptEnd::Cancelled;
