@@ -171,6 +171,32 @@ async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
 }
 
 #[actix::test]
+async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
+    for width in [25, 100] {
+        let rig = Rig::start(move |cx| async move {
+            let branch = async |n: usize| {
+                assert!(cx.receive::<Paid>(&format!("w{n}"), HOUR).await.unwrap().is_some());
+            };
+            let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
+            poll_fn(|task| {
+                branches.retain_mut(|it| it.as_mut().poll(task).is_pending());
+                if branches.is_empty() { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+            })
+            .await
+        })
+        .await;
+        for n in 0..width {
+            rig.suspended_after(n).await;
+            rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(n as u64))).await.unwrap();
+        }
+        // A wait takes three polls and up to two batches of notes. The rest allows for stalled heads.
+        let counts = rig.finish().await;
+        assert!(counts.writes.load(SeqCst) <= 10 * width, "{counts:?}");
+        assert!(counts.steps_read.load(SeqCst) <= 12 * width, "{counts:?}");
+    }
+}
+
+#[actix::test]
 async fn a_node_with_room_claims_children_with_their_step() {
     let rig = Rig::start(|cx| async move {
         let child = cx.start_child("child", note("soon")).await?;

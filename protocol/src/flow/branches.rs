@@ -1,4 +1,7 @@
 //! Tracks the steps that a handler is in, and decides which of them goes on.
+//!
+//! A signal answers only one wait, so the waits that list the same signals form a *line*, in the order in
+//! which the handler has reached them. Only its *head* polls for a new signal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,24 +71,55 @@ pub(super) struct Branch {
     sources: Vec<Source>,
     /// Whether one of the sources may have become ready since the last poll was sent.
     is_hinted: bool,
+    /// Whether the wait has [skipped](Branches::line_up) its poll, and may thus not wake the flow.
+    owes_poll: bool,
     /// Whether this is a sleep in a race, which keeps the flow in memory.
     is_racing: bool,
+    /// When the step was reached, parked or roused.
     since: Instant,
     length: Duration,
 }
 
+/// The head of each line, by its sources.
+type Heads<'a> = BTreeMap<&'a [Source], &'a Branch>;
+
 impl Branch {
+    fn is_in_line(&self) -> bool {
+        matches!(self.state, State::Working | State::Waiting)
+            && !self.sources.is_empty()
+            && self.sources.iter().all(|it| it.signal_name().is_some())
+    }
+
+    /// Returns the head of this wait's line, if that is another wait.
+    fn ahead<'a>(&self, heads: &Heads<'a>) -> Option<&'a Self> {
+        heads.get(self.sources.as_slice()).copied().filter(|head| head.nth != self.nth)
+    }
+
+    /// Returns `true` if the wait has become a head, and has to poll before the flow is suspended.
+    fn must_poll(&self, heads: &Heads<'_>) -> bool {
+        self.owes_poll && self.ahead(heads).is_none()
+    }
+
     fn left(&self, now: Instant) -> Duration {
         self.length.saturating_sub(now.saturating_since(self.since))
     }
 
     /// Returns the time until the branch goes on by itself.
-    fn rest(&self, now: Instant, polls: bool) -> Duration {
+    fn rest(&self, now: Instant, polls: bool, heads: &Heads<'_>) -> Duration {
         let poll = WAIT_POLL_EVERY.saturating_sub(now.saturating_since(self.since));
-        match self.left(now) {
+        let alone = match self.left(now) {
             _ if self.is_hinted => Duration::ZERO,
             left if polls && !self.sources.is_empty() => left.min(poll),
             left => left,
+        };
+        match self.ahead(heads) {
+            None => alone,
+            Some(head) if head.state == State::Waiting => self.left(now),
+            // The head may be in a stream that the handler does not poll before this wait has ended.
+            Some(head) => {
+                let grace = HIDDEN_GRACE.saturating_sub(now.saturating_since(head.since));
+                alone.max(grace).min(self.left(now))
+            }
         }
     }
 }
@@ -126,6 +160,7 @@ impl Branches {
             nth: self.moves,
             sources,
             is_hinted: false,
+            owes_poll: false,
             is_racing: false,
             since: now,
             length,
@@ -171,7 +206,30 @@ impl Branches {
         if let Some(branch) = self.all.get_mut(name) {
             (branch.state, branch.sources, branch.is_hinted) =
                 (State::Working, sources.into(), false);
+            branch.owes_poll = false;
         }
+    }
+
+    /// Returns `true` if a wait that the store already has can skip its poll, because it joins a line.
+    /// The caller then parks it until its deadline. It is released earlier if it becomes the head.
+    pub fn line_up(&mut self, name: &str, sources: &[Source]) -> bool {
+        let may_skip = self.turn_holder.as_deref() != Some(name)
+            && self.all.values().any(|it| it.sources == sources && it.is_in_line());
+        let branch = self.all.get_mut(name).filter(|it| may_skip && it.event_ms.is_none());
+        let Some(branch) = branch else { return false };
+        (branch.sources, branch.is_hinted, branch.owes_poll) = (sources.to_vec(), true, true);
+        true
+    }
+
+    fn heads(&self) -> Heads<'_> {
+        let mut heads = Heads::new();
+        for branch in self.all.values().filter(|it| it.is_in_line()) {
+            let head = heads.entry(branch.sources.as_slice()).or_insert(branch);
+            if branch.nth < head.nth {
+                *head = branch;
+            }
+        }
+        heads
     }
 
     /// Releases no queued step until this reopened wait has been polled.
@@ -203,14 +261,35 @@ impl Branches {
         let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
         let live = self.waiting().filter(|(_, it)| it.is_racing || missed.is_none());
         let missed = missed.filter(|_| self.turn_holder.is_none());
-        live.map(|(_, it)| it.rest(now, polls)).chain(missed).min()
+        let heads = self.heads();
+        live.map(|(_, it)| it.rest(now, polls, &heads)).chain(missed).min()
     }
 
     /// Lets the sleeps and waits go on whose time has come, and returns them. Missed events go first.
     pub fn rouse(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
         let has_caught_up = self.first_missed().is_none();
-        let is_due = |it: &Branch| (has_caught_up || it.is_racing) && it.rest(now, polls).is_zero();
-        self.release(|it| it.state == State::Waiting && is_due(it))
+        self.rouse_if(now, |it, heads| {
+            (has_caught_up || it.is_racing) && it.rest(now, polls, heads).is_zero()
+        })
+    }
+
+    fn rouse_if(
+        &mut self,
+        now: Instant,
+        is_due: impl Fn(&Branch, &Heads<'_>) -> bool,
+    ) -> Vec<Arc<str>> {
+        let heads = self.heads();
+        let roused: Vec<_> = self
+            .waiting()
+            .filter(|(_, it)| is_due(it, &heads))
+            .map(|(name, _)| Arc::clone(name))
+            .collect();
+        for name in &roused {
+            if let Some(branch) = self.all.get_mut(name) {
+                (branch.state, branch.since) = (State::Working, now);
+            }
+        }
+        roused
     }
 
     fn release(&mut self, is_due: impl Fn(&Branch) -> bool) -> Vec<Arc<str>> {
@@ -228,6 +307,10 @@ impl Branches {
             .take_if(|name| self.all.get(name).is_none_or(|it| it.state != State::Working));
         if self.turn_holder.is_some() {
             return Next::Busy;
+        }
+        let new_heads = self.rouse_if(now, Branch::must_poll);
+        if !new_heads.is_empty() {
+            return Next::Release(new_heads);
         }
         let rank = |it: &Branch| if let State::Queued(rank) = it.state { Some(rank) } else { None };
         let first = self.all.values().filter_map(rank).min();
@@ -290,7 +373,8 @@ impl Branches {
             released.push(name);
         }
         for name in &released {
-            self.all.get_mut(name)?.state = State::Working;
+            let branch = self.all.get_mut(name)?;
+            (branch.state, branch.since) = (State::Working, now);
         }
         Some(Next::Release(released))
     }
@@ -337,7 +421,9 @@ impl Branches {
 
     /// Returns the reason for a suspension, and the time until the first sleep or wait ends.
     pub(super) fn suspension(&self, now: Instant) -> Option<(String, Duration)> {
-        let (left, name) = self.waiting().map(|(name, it)| (it.left(now), name)).min()?;
+        let heads = self.heads();
+        let delay = |it: &Branch| if it.must_poll(&heads) { Duration::ZERO } else { it.left(now) };
+        let (left, name) = self.waiting().map(|(name, it)| (delay(it), name)).min()?;
         let sources = self.waiting().flat_map(|(_, it)| &it.sources);
         let sources: Vec<String> = sources.map(ToString::to_string).collect();
         Some(match &sources[..] {
@@ -347,5 +433,55 @@ impl Branches {
             }
             sources => (format!("waiting for {}", sources.join(" or ")), left),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Instant = Instant::ZERO;
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// Returns the line `z`, `a`, `b` after a hint.
+    fn line(is_resumed: bool) -> Branches {
+        let (mut branches, sources) = (Branches::new(), [Source("signal go".into())]);
+        for name in ["z", "a", "b"] {
+            branches.add(NOW, name, State::Working, Vec::new());
+            if !(is_resumed && branches.line_up(name, &sources)) {
+                branches.poll(name, &sources);
+            }
+            branches.wait(NOW, name, HOUR, false);
+        }
+        branches.hint(sources[0].digest());
+        branches
+    }
+
+    #[test]
+    fn waits_for_the_same_signal_poll_in_turn() {
+        for mut branches in [false, true].map(line) {
+            for name in ["z", "a", "b"] {
+                assert_eq!(branches.rouse(NOW, true).join(" "), name);
+                branches.remove(NOW, name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_new_head_polls_before_the_flow_is_suspended() {
+        let mut branches = line(true);
+        assert_eq!(branches.advance(NOW), Next::Idle);
+        branches.remove(NOW, "z");
+        assert_eq!(branches.suspension(NOW).map(|it| it.1), Some(Duration::ZERO));
+        assert_eq!(branches.advance(NOW), Next::Release(vec!["a".into()]));
+    }
+
+    #[test]
+    fn a_line_keeps_its_deadlines_and_passes_a_stalled_head() {
+        assert_eq!(line(true).rouse(NOW + HOUR, false).join(" "), "a b z");
+        let mut branches = line(true);
+        assert_eq!(branches.rouse(NOW, true).join(" "), "z");
+        assert_eq!(branches.rest(NOW, true), Some(HIDDEN_GRACE));
+        assert_eq!(branches.rouse(NOW + HIDDEN_GRACE, true).join(" "), "a b");
     }
 }

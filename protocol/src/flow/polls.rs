@@ -18,6 +18,8 @@ use crate::time::Instant;
 /// What an attempt knows about the sources that are not ready, by their [digests](Source::digest).
 #[derive(Debug, Default)]
 pub struct Polls {
+    /// The open waits that the handler has not reached, quiet or not.
+    open: BTreeMap<Arc<str>, StepRecord>,
     /// The quiet waits that the handler has not reached.
     quiet: BTreeMap<Arc<str>, StepRecord>,
     /// Their sources, unless a hint has named them since.
@@ -35,7 +37,10 @@ impl Polls {
     pub fn new(known: &KnownFlow, is_serial: bool) -> Self {
         let quiet = known.flow.steps.iter().filter(|step| known.quiet.contains(&step.name));
         let sources = quiet.clone().flat_map(|step| &step.awaits);
+        let open =
+            known.flow.steps.iter().filter(|it| it.result.is_none() && !it.awaits.is_empty());
         Self {
+            open: open.map(|step| (step.name.clone(), step.clone())).collect(),
             unready: sources.map(|source| Source(source.clone()).digest()).collect(),
             quiet: quiet.map(|step| (step.name.clone(), step.clone())).collect(),
             needs_hold: is_serial,
@@ -84,6 +89,15 @@ impl Polls {
         let Some(due) = due.filter(|_| !has_timeout) else { return Duration::ZERO };
         self.postponed.insert(name.into(), sources[0].digest());
         due.saturating_since(now)
+    }
+
+    /// Returns the time that a wait has left when the handler first reaches it, if it has any and the
+    /// store has the wait with these sources.
+    pub fn take_open(&mut self, now: Instant, name: &str, sources: &[Source]) -> Option<Duration> {
+        let stored = self.open.remove(name)?;
+        let left = stored.wakes_in.unwrap_or(WAIT_SNOOZE);
+        let left = left.saturating_sub(now.saturating_since(Instant::ZERO));
+        (!left.is_zero() && sources.iter().map(|it| &it.0).eq(&stored.awaits)).then_some(left)
     }
 
     /// Notes that a wait is about to be polled.

@@ -233,15 +233,21 @@ async fn poll(
 ) -> Result<Arc<str>, JobError> {
     let (cx, timeout_ms) = (step.cx, limit.map(|limit| micros(limit).div_ceil(1_000)));
     subscribe(cx);
-    let delay = {
+    let (delay, left) = {
         let flow = &mut *flow(cx);
         let now = store_now(cx, flow);
-        flow.polls.delay(now, step.name, sources, limit.is_some())
+        let delay = flow.polls.delay(now, step.name, sources, limit.is_some());
+        (delay, flow.polls.take_open(now, step.name, sources))
     };
     // Only the supervisor passes hints on.
     if step.is_supervised && !delay.is_zero() {
         flow(cx).journal.branches.poll(step.name, sources);
         step.pause(delay).await?;
+    } else if let Some(left) = left.filter(|_| step.is_supervised) {
+        let is_in_line = flow(cx).journal.branches.line_up(step.name, sources);
+        if is_in_line {
+            step.pause(left).await?;
+        }
     }
     flow(cx).polls.polling(step.name);
     loop {
