@@ -554,7 +554,7 @@ impl Job for Divide {
 }
 
 #[actix::test]
-async fn a_result_that_json_would_change_fails_an_attached_child_and_no_other_job() {
+async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
     let kinds: [fn(MeshBuilder) -> MeshBuilder; 3] = [
         |node| node.job(async |Divide(by)| Ok(Some(0.0 / by))),
         |node| node.job_blocking(|Divide(by)| Ok(Some(0.0 / by))),
@@ -568,7 +568,10 @@ async fn a_result_that_json_would_change_fails_an_attached_child_and_no_other_jo
     for register in kinds {
         let parent = node("a", &Log::default(), async |cx: JobContext| {
             let detached = cx.start_detached("apart", Enqueue::new(&Divide(0.0))).await?;
-            assert_eq!(cx.outcome("end", &detached).await?, Outcome::Succeeded(None));
+            let end = format!("{:?}", cx.outcome("end", &detached).await?);
+            assert!(end.contains("becomes `None`"), "{end}");
+            let exact = cx.start_detached("exact", Enqueue::new(&Divide(1.0))).await?;
+            assert_eq!(cx.outcome("kept", &exact).await?, Outcome::Succeeded(Some(0.0)));
             let children =
                 cx.start_children("all", [1.0, 0.0].map(|by| Enqueue::new(&Divide(by)))).await?;
             Ok(format!("{:?}", cx.outcomes("ends", &children).await?))

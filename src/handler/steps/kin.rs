@@ -66,8 +66,8 @@ async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     }
 }
 
-/// Replaces the success of an attached child that has to be compensated with its ancestor, or whose
-/// result JSON changes. Any other job succeeds all the same.
+/// Replaces the success of an attached child that has to be compensated with its ancestor, and of
+/// any child whose result JSON changes. Any other job succeeds all the same.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
         matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
@@ -84,7 +84,7 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
         return end;
     };
     match Box::pin(read(cx, cx.id())).await {
-        Ok(Kin { is_attached: true, .. }) => {
+        Ok(Kin { parent: Some(_), .. }) => {
             let error = format!(
                 "the job's result would change on its way to the parent: {problem}; return a value \
                  that JSON can represent"
