@@ -648,6 +648,66 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
     }
 }
 
+/// The root has the key `s`. Its child registers the key `other` after a descendant has registered `s`.
+#[actix::test]
+async fn a_second_key_is_refused_above_a_compensation_with_an_ancestors_key() {
+    for (case, depth, is_refused) in [
+        ("fails", 2, true),
+        ("fails", 3, true),
+        ("sleeps", 2, true),
+        ("succeeds", 2, false),
+        ("detached", 2, false),
+    ] {
+        let descendant = move |Month(nth), cx: JobContext| async move {
+            if nth == depth {
+                cx.compensate("refund", note("refund").serial("s")).await?;
+                log(&cx).add("registered");
+                if case == "sleeps" {
+                    cx.sleep("nap", HOUR).await?;
+                }
+                return if case == "succeeds" {
+                    Ok(0)
+                } else {
+                    Err(JobError::permanent("declined"))
+                };
+            }
+            let child = match case {
+                "detached" => cx.start_detached("try", Enqueue::new(&Month(nth + 1))).await?,
+                _ => cx.start_child("try", Enqueue::new(&Month(nth + 1))).await?,
+            };
+            if case == "sleeps" {
+                while log(&cx).count("registered") == 0 {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            } else {
+                cx.outcome("tried", &child).await?;
+            }
+            if nth > 1 {
+                return Ok(0);
+            }
+            if let Err(error) = cx.compensate("release", note("release").serial("other")).await {
+                assert!(error.message().contains(r#"block the key "other""#), "{error}");
+                log(&cx).add("refused");
+            }
+            Err(JobError::permanent("declined"))
+        };
+        let folder = meshwork_test_support::folder_in_memory();
+        for store in [shared_store(), Store::sqlite(folder.path().join("db"))] {
+            let log = Log::default();
+            let root = node("a", &log, async |cx: JobContext| {
+                cx.outcome("tried", &cx.start_child("try", Enqueue::new(&Month(1))).await?).await?;
+                let next = cx.start_child("next", note("next").serial("other")).await?;
+                cx.outcome("done", &next).await.map(|_| "done".into())
+            });
+            let root = root.job(descendant).slots(4).store(store);
+            let mesh = root.bind("127.0.0.1:0").start().await.unwrap();
+            assert_eq!(mesh.call(Enqueue::new(&Flow).serial("s")).await.unwrap(), "done");
+            assert_eq!(log.count("refused") > 0, is_refused, "{case} at {depth}");
+            mesh.shutdown(HOUR).await;
+        }
+    }
+}
+
 /// Checks that a flow on two nodes survives this many malformed signals, until a correct one follows.
 async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
     let (log, store) = (Log::default(), shared_store());

@@ -1,6 +1,9 @@
 //! What a job can learn about its ancestors, and what follows for its compensations.
 
-use super::limits::CHECKED_ANCESTORS_MAX;
+use std::collections::VecDeque;
+
+use super::limits::{CHECKED_ANCESTORS_MAX, CHECKED_DESCENDANTS_MAX};
+use super::mailbox::MailRecord;
 use super::requests::Request;
 use crate::id::JobId;
 
@@ -44,6 +47,70 @@ pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a s
     let below = &line[..line.iter().position(has_key)?];
     let keys = below.iter().flat_map(|it| it.key.iter().map(|(_, key)| key).chain(&it.undo_keys));
     keys.map(String::as_str).find(|other| *other != key)
+}
+
+/// Searches below a flow for a compensation with the key of one of the flow's ancestors. A new
+/// compensation of the flow would wait for that one, and [block](blocked_key) its own key meanwhile.
+#[derive(Debug)]
+pub struct Descent {
+    /// The tenants and keys to look for.
+    keys: Vec<(String, String)>,
+    /// The jobs to visit, nearest first.
+    jobs: VecDeque<(JobId, Relation)>,
+    room: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Relation {
+    Flow,
+    Child,
+    Compensation,
+}
+
+impl Descent {
+    /// Begins the search for a new compensation of `flow` with `key`. `line` lists the flow and then its
+    /// ancestors, and includes that compensation if it `is_stored`.
+    pub fn new(flow: JobId, line: &[Kin], key: &str, is_stored: bool) -> Self {
+        // If the line had a second key before, descendants could not register the ancestor's.
+        let was_allowed = |it: &(String, String)| {
+            blocked_key(line, &it.0, &it.1).is_none_or(|second| is_stored && second == key)
+        };
+        let keys = line.iter().skip(1).filter_map(|it| it.key.clone());
+        let keys: Vec<_> = keys.filter(|it| it.1 != key && was_allowed(it)).collect();
+        let jobs = VecDeque::from_iter((!keys.is_empty()).then_some((flow, Relation::Flow)));
+        Self { keys, jobs, room: CHECKED_DESCENDANTS_MAX }
+    }
+
+    /// Returns the next job to visit, or `None` if the search is over.
+    pub fn next_job(&self) -> Option<JobId> {
+        self.jobs.front().map(|it| it.0)
+    }
+
+    /// Visits that job, and returns the ancestor's key if it is found there. `mail` must be read after
+    /// `kin`, so that it shows a compensation that is enqueued in between.
+    pub fn visit(&mut self, kin: &Kin, mail: &[MailRecord]) -> Option<String> {
+        let found = match self.jobs.pop_front()?.1 {
+            Relation::Flow => None,
+            Relation::Child if !kin.is_attached => return None,
+            Relation::Child => self.keys.iter().find(|it| kin.undo_keys.contains(&it.1)),
+            Relation::Compensation => {
+                return kin.key.clone().filter(|it| self.keys.contains(it)).map(|it| it.1);
+            }
+        };
+        let below = mail.iter().filter_map(|entry| {
+            let relation = match entry.source.0.split_once(' ')?.0 {
+                "children" => Relation::Child,
+                "undo" if !entry.pending => Relation::Compensation,
+                _ => return None,
+            };
+            Some((entry.id.parse::<JobId>().ok()?, relation))
+        });
+        for job in below.take(self.room) {
+            self.jobs.push_back(job);
+            self.room -= 1;
+        }
+        found.map(|it| it.1.clone())
+    }
 }
 
 /// The decision of [`must_be_undone`], or what has to be read first.

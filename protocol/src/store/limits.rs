@@ -212,6 +212,9 @@ pub const CHECKED_SIGNALS_MAX: usize = 16;
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
 pub const CHECKED_ANCESTORS_MAX: usize = 16;
 
+/// The number of jobs below a flow that its compensation is checked against. Each costs two reads.
+pub const CHECKED_DESCENDANTS_MAX: usize = 100;
+
 /// The maximum number of jobs in one call of a batch handler, which is what one claim can bring.
 pub const CHUNK_JOBS_MAX: usize = CLAIM_MAX;
 

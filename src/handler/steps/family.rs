@@ -12,7 +12,7 @@ use meshwork_protocol::store::mailbox::{Source, Tie};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::kin::check_compensation;
+use super::kin::{KeyCheck, check_compensation};
 use super::running::{reach, refusal};
 use super::state::{flow, subscribe};
 use crate::handler::{JobContext, JobError};
@@ -208,7 +208,8 @@ impl JobContext {
     /// # Errors
     /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may have
     /// this job's serial key. The key of an unfinished ancestor is refused if this job, a job in between
-    /// or one of their compensations has another key, because that can deadlock.
+    /// or one of their compensations has another key, because that can deadlock. Likewise, another key is
+    /// refused once a descendant has a compensation with the key of an ancestor of this job.
     ///
     /// # Examples
     ///
@@ -230,10 +231,18 @@ impl JobContext {
             return step.replay(json).await;
         }
         let undo = self.tie(name, [undo], Tie::Undo).map_err(|error| refusal(self, error))?;
-        if let Some(error) = check_compensation(&step, &undo[0].spec).await? {
-            return Err(refusal(self, error));
+        let spec = undo[0].spec.clone();
+        match check_compensation(&step, &spec, false).await? {
+            KeyCheck::Refused(error) => return Err(refusal(self, error)),
+            KeyCheck::Safe => return step.save((), undo, Tie::Undo).await,
+            KeyCheck::SafeSoFar => step.store((), undo, Tie::Undo).await?,
         }
-        step.save((), undo, Tie::Undo).await
+        // Of two relatives that have stored theirs at the same time, at least one sees the other's now.
+        if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
+            return step.fault(Fault::Mistake, error).await;
+        }
+        step.pass(None);
+        Ok(())
     }
 
     /// Runs a [step](Self::step), and stores a [compensation](Self::compensate) together with its result.
@@ -278,7 +287,7 @@ impl JobContext {
         // The work has had its effect, so its compensation is stored even if it is a mistake.
         let spec = undo[0].spec.clone();
         let value = step.store(value, undo, Tie::Undo).await?;
-        if let Some(error) = check_compensation(&step, &spec).await? {
+        if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
             return step.fault(Fault::Mistake, error).await;
         }
         step.pass(None);

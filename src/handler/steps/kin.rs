@@ -1,11 +1,14 @@
-//! The checks that depend on a job's ancestors, which only the store knows.
+//! The checks that depend on a job's relatives, which only the store knows.
 
 use meshwork_protocol::flow::{Fault, Stop};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::kin::{Kin, ReadKin, UndoCheck, blocked_key, must_be_undone};
+use meshwork_protocol::store::kin::{
+    Descent, Kin, ReadKin, UndoCheck, blocked_key, must_be_undone,
+};
 use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
+use meshwork_protocol::store::mailbox::ReadMailbox;
 use meshwork_protocol::store::runs::ReadFlow;
 
 use super::running::Running;
@@ -20,33 +23,68 @@ async fn read(cx: &JobContext, job: JobId) -> StoreResult<Kin> {
     }
 }
 
-/// Returns why `step` cannot register `undo`, if that could deadlock an ancestor.
+/// Whether the serial key of a compensation could deadlock an ancestor.
+pub(super) enum KeyCheck {
+    Safe,
+    /// It cannot, unless a relative registers a compensation at the same time.
+    SafeSoFar,
+    /// It can, for this reason.
+    Refused(String),
+}
+
+/// Checks the compensation `undo` of `step`, before or after it `is_stored`.
 pub(super) async fn check_compensation(
     step: &Running<'_>,
     undo: &JobSpec,
-) -> Result<Option<String>, JobError> {
-    let (own, name) = (&step.cx.0.job.spec, step.name);
+    is_stored: bool,
+) -> Result<KeyCheck, JobError> {
+    match check_key(step, undo, is_stored).await {
+        Ok(check) => Ok(check),
+        Err(error) => {
+            let error = format!("failed to check the compensation of `{}`: {error}", step.name);
+            step.fault(Fault::Store, error).await
+        }
+    }
+}
+
+async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> StoreResult<KeyCheck> {
+    let (cx, own, name) = (step.cx, &step.cx.0.job.spec, step.name);
     let is_own = (&undo.tenant, &undo.terms.serial) == (&own.tenant, &own.terms.serial);
-    let Some(key) = undo.terms.serial.as_deref().filter(|_| !is_own) else { return Ok(None) };
-    let (mut line, mut next) = (Vec::new(), Some(own.id));
+    let Some(key) = undo.terms.serial.as_deref().filter(|_| !is_own) else {
+        return Ok(KeyCheck::Safe);
+    };
+    let store = cx.0.extensions.get::<StepStore>();
+    let Some(StepStore::Node(store)) = store.as_deref() else { return Ok(KeyCheck::Safe) };
+    let (mut line, mut next) = (Vec::<Kin>::new(), Some(own.id));
     while let Some(job) = next.filter(|_| line.len() <= CHECKED_ANCESTORS_MAX) {
-        let kin = match read(step.cx, job).await {
-            Ok(kin) => kin,
-            Err(error) => {
-                let error = format!("failed to check the compensation of `{name}`: {error}");
-                return step.fault(Fault::Store, error).await;
-            }
-        };
+        let kin = read(cx, job).await?;
         next = kin.parent;
         line.push(kin);
     }
-    Ok(blocked_key(&line, undo.tenant.as_str(), key).map(|blocked| {
-        format!(
+    if let Some(blocked) = blocked_key(&line, undo.tenant.as_str(), key) {
+        return Ok(KeyCheck::Refused(format!(
             "the compensation of `{name}` would wait for the ancestor with its \
              serial key {key:?} and block the key {blocked:?} meanwhile, which can deadlock; use \
              another key, or register it in that ancestor"
-        )
-    }))
+        )));
+    }
+    let mut descent = Descent::new(own.id, &line, key, is_stored);
+    // Only a job between the flow and that ancestor can add a second key meanwhile.
+    let has_distant_key =
+        line.iter().skip(2).any(|it| it.key.as_ref().is_some_and(|it| it.1 == key));
+    let may_race = has_distant_key || descent.next_job().is_some();
+    while let Some(job) = descent.next_job() {
+        let kin = read(cx, job).await?;
+        let mail = ask(&store.mailbox, ReadMailbox { job }).await?;
+        if let Some(held) = descent.visit(&kin, &mail) {
+            return Ok(KeyCheck::Refused(format!(
+                "the compensation of `{name}` would wait for a descendant's, which has an ancestor's \
+                 serial key {held:?}, and block the key {key:?} meanwhile, which can deadlock; remove \
+                 either key, or register it in that ancestor"
+            )));
+        }
+    }
+    Ok(if may_race { KeyCheck::SafeSoFar } else { KeyCheck::Safe })
 }
 
 /// Reads what [`must_be_undone`] needs, and returns its decision.
