@@ -27,6 +27,9 @@ pub const CALL_UNITS_MAX: usize = 32_768;
 /// A call is stored once it has waited or run for this long. Operators can then see and cancel it.
 pub const CALL_PATIENCE: Duration = Duration::from_secs(1);
 
+/// The number of stored calls whose arrival an actor remembers, in 24 KiB. Timers can overtake further ones.
+pub const ARRIVALS_MAX: usize = 1_024;
+
 /// How long a node waits for another node to answer or store a call, before it stores the call itself.
 pub const RELAY_PATIENCE: Duration = Duration::from_secs(2);
 

@@ -72,6 +72,9 @@ pub struct OpenTurn {
     pub followers: usize,
     /// A call that is not stored, to be [checked](Opened::is_restricted).
     pub probe: Option<Arc<JobSpec>>,
+    /// Stored messages that were calls, each of which arrived at least this many milliseconds ago. They
+    /// stay ahead of a timer that has been due for a shorter time.
+    pub arrivals: Vec<(JobId, u64)>,
 }
 
 /// What the store has for an actor.

@@ -40,6 +40,28 @@ pub(super) struct Known {
     pub(super) symptom: Option<u64>,
     /// The last stored message that was left to a peer because of that.
     pub(super) passed: Option<JobId>,
+    /// When the calls arrived that were stored since, oldest first. The store only knows their insertion.
+    pub(super) arrivals: Vec<(JobId, Instant)>,
+}
+
+impl Known {
+    /// Forgets the arrival of a message that has run, and of those before it.
+    pub(super) fn forget_arrivals(&mut self, job: JobId) {
+        if let Some(at) = self.arrivals.iter().position(|it| it.0 == job) {
+            self.arrivals = self.arrivals.split_off(at + 1);
+        }
+    }
+
+    /// Returns the size that counts towards the limit of the cache.
+    pub(super) fn bytes(&self) -> usize {
+        self.state.record.as_deref().map_or(0, str::len) + size_of_val(self.arrivals.as_slice())
+    }
+}
+
+/// Returns a lower bound of the time between two instants by the store's clock, which may run slower.
+pub(super) fn elapsed_ms(since: Instant, now: Instant) -> u64 {
+    let elapsed = now.saturating_since(since);
+    (elapsed - elapsed / 500).as_millis() as u64
 }
 
 /// How sure it is that the store has something for the actor.
@@ -69,8 +91,6 @@ pub(super) struct Cast {
     pub(super) stored: usize,
     /// The number of the first call. If the mailbox no longer begins with it, the calls have been stored.
     pub(super) first_call: Option<u64>,
-    /// When that call arrived.
-    pub(super) first_since: Option<Instant>,
 }
 
 /// The end of a turn whose calls have to be stored first. It counts if they then lead on the same state.
@@ -130,6 +150,8 @@ pub(super) struct Actor {
     pub(super) mailbox: VecDeque<Call>,
     /// Whether calls from the mailbox are being stored. No turn begins meanwhile.
     pub(super) is_storing: bool,
+    /// The first arrival among the calls that were stored after the last read was requested.
+    pub(super) unreported: Option<Instant>,
     pub(super) stirred: Stirred,
     pub(super) leader: Option<Leader>,
     /// A claim that has arrived during a turn. The next read shows whether it still holds.
@@ -153,6 +175,7 @@ impl Actor {
             seat: None,
             mailbox: VecDeque::new(),
             is_storing: false,
+            unreported: None,
             stirred: Stirred::No,
             leader: None,
             arrived: None,

@@ -11,8 +11,8 @@ use super::actor::{Actor, Call, Phase, Stirred};
 use super::effect::{Effect, Event, Request};
 use crate::durable::frame::{Frame, Message, Reply};
 use crate::durable::limits::{
-    CALL_PATIENCE, CALL_UNITS_MAX, CLEARANCE, NEW_CALL_AGE, PEER_PAUSE, RELAY_PATIENCE,
-    VERDICTS_MAX,
+    ARRIVALS_MAX, CALL_PATIENCE, CALL_UNITS_MAX, CLEARANCE, NEW_CALL_AGE, PEER_PAUSE,
+    RELAY_PATIENCE, VERDICTS_MAX,
 };
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
@@ -266,6 +266,12 @@ impl Host {
         let has_begun = matches!(actor.phase, Phase::Running(_)) || actor.kept.is_some();
         let lane = self.seats.lane(&actor.key.tenant, &actor.kind, None);
         let may_lead = has_begun || (self.may_claim(actor) && self.seats.is_quiet(&lane));
+        let room = ARRIVALS_MAX - actor.known.arrivals.len();
+        actor
+            .known
+            .arrivals
+            .extend(actor.mailbox.iter().take(room).map(|it| (it.job.id, it.since)));
+        actor.unreported.get_or_insert(actor.mailbox[0].since);
         self.insert(actor.mailbox.drain(..).collect(), true, may_lead && actor.leader.is_none());
     }
 

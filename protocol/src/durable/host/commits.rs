@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::actor::{Actor, Kept, Phase, Stirred, View};
+use super::actor::{Actor, Kept, Phase, Stirred, View, elapsed_ms};
 use super::effect::{Effect, Event};
 use super::{Ending, Host};
 use crate::durable::frame::{Frame, Reply};
@@ -22,12 +22,6 @@ use crate::store::actors::{CloseTurn, Closed};
 use crate::store::limits::UNREAD_SIGNALS_MAX;
 use crate::store::{Ended, NewJob, Run, StoreResult};
 use crate::time::Instant;
-
-/// Returns a lower bound of the time between two instants by the store's clock, which may run slower.
-fn elapsed_ms(since: Instant, now: Instant) -> u64 {
-    let elapsed = now.saturating_since(since);
-    (elapsed - elapsed / 500).as_millis() as u64
-}
 
 impl Host {
     pub(super) fn ran(&mut self, actor: &mut Actor, ran: Ran) {
@@ -116,22 +110,15 @@ impl Host {
     ) {
         let read_at = self.opens.sent_at();
         let is_earlier = |since: Instant| u128::from(elapsed_ms(since, read_at)) > late.as_millis();
-        let calls_below = if let Some(below) = calls_below {
+        if actor.unreported.is_some_and(is_earlier) {
+            return actor.stir(Stirred::Surely);
+        }
+        let calls_below = calls_below.and_then(|below| {
             actor.leader = None;
             let calls =
                 actor.mailbox.iter().take_while(|it| it.number < below && is_earlier(it.since));
             calls.last().map(|call| call.number + 1)
-        } else {
-            // The store does not know when a call arrived that was stored after it had begun.
-            let has_run =
-                actor.kept.as_ref().zip(actor.leader.as_ref()).is_some_and(|(kept, it)| {
-                    it.is_started
-                        && kept.messages == [it.job.spec.id]
-                        && (kept.basis.0, &kept.basis.1)
-                            == (actor.known.state.version, &actor.known.timers)
-                });
-            (has_run && actor.cast.first_since.is_some_and(is_earlier)).then_some(0)
-        };
+        });
         let Some(calls_below) = calls_below else { return self.fire(actor, timer, late) };
         actor.view = Some(View { followers: Vec::new(), calls_below });
         actor.stir(Stirred::Surely);
@@ -248,6 +235,7 @@ impl Host {
             // A timer has fired, and may have taken the leader's place.
             return actor.stir(Stirred::Surely);
         };
+        actor.cast.messages.iter().rev().for_each(|job| known.forget_arrivals(job.spec.id));
         known.alone = known.alone.saturating_sub(1);
         known.is_clear = !has_more && actor.stirred == Stirred::No;
         self.answer(actor, turn);
@@ -338,6 +326,7 @@ impl Host {
         heir: Option<NodeId>,
     ) {
         let Some(leader) = &actor.leader else { return };
+        actor.known.forget_arrivals(leader.job.spec.id);
         let ended = Ended { claim: leader.job.claim(), disposition };
         actor.phase = Phase::Writing;
         self.ends.push(&actor.key, Ending { ended, run, heir, is_replaced: false }, 16);

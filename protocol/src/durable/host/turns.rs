@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Cast, Phase, Stirred, View};
+use super::actor::{Actor, Cast, Phase, Stirred, View, elapsed_ms};
 use super::effect::{Effect, Event, Request};
 use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
 use crate::durable::turn::{Ran, Task};
@@ -30,7 +30,7 @@ impl Host {
             self.review(&mut actor);
             if actor.first().is_none() && actor.arrived.is_none() && actor.stirred == Stirred::No {
                 self.leave_seat(&mut actor);
-                let bytes = actor.known.state.record.as_deref().map_or(0, str::len);
+                let bytes = actor.known.bytes();
                 return self.idle.put(self.now, key, actor.known, bytes);
             }
             self.proceed(&mut actor);
@@ -142,6 +142,7 @@ impl Host {
 
     fn open(&mut self, actor: &mut Actor) {
         let mut calls = actor.mailbox.iter().take(TURN_MESSAGES_MAX).map(|call| &call.job);
+        let arrivals = actor.known.arrivals.iter().take(TURN_MESSAGES_MAX);
         let request = OpenTurn {
             key: actor.key.clone(),
             known: actor.known.state.version,
@@ -149,7 +150,9 @@ impl Host {
             may_claim: self.may_claim(actor),
             followers: if actor.known.alone > 0 { 0 } else { TURN_MESSAGES_MAX - 1 },
             probe: calls.find(|job| self.clearance(job).is_none()).cloned(),
+            arrivals: arrivals.map(|(job, since)| (*job, elapsed_ms(*since, self.now))).collect(),
         };
+        actor.unreported = None;
         (actor.phase, actor.stirred) = (Phase::Opening(self.number()), Stirred::No);
         self.opens.push(&actor.key, request, READ_UNITS);
     }
@@ -179,6 +182,9 @@ impl Host {
         request.probe.iter().for_each(|job| self.set_clearance(job, Some(!is_restricted)));
         actor.known.timers = timers;
         actor.known.is_clear = next == Next::Nothing && actor.stirred == Stirred::No;
+        if next == Next::Nothing && actor.unreported.is_none() {
+            actor.known.arrivals = Vec::new();
+        }
         let claim = match &next {
             Next::Message(job) => Some(job.claim()),
             Next::Held => request.held,
@@ -283,9 +289,7 @@ impl Host {
             messages
                 .push(Arc::new(ClaimedJob { due_for, ..ClaimedJob::unclaimed(call.job.clone()) }));
         }
-        let (first_call, first_since) =
-            actor.mailbox.front().map(|call| (call.number, call.since)).unzip();
-        Cast { messages, stored, first_call, first_since }
+        Cast { messages, stored, first_call: actor.mailbox.front().map(|call| call.number) }
     }
 
     fn run(&mut self, actor: &mut Actor) {

@@ -66,6 +66,12 @@ impl<R: ActorRows> Opening<'_, R> {
         self.rows.is_paused(job) || self.rows.is_limited(job)
     }
 
+    /// Returns `true` if `job` arrived as a call before `timer` was due.
+    fn arrived_before(&self, job: &JobSpec, timer: &Timer) -> bool {
+        let mut arrivals = self.turn.arrivals.iter();
+        arrivals.any(|(id, ago_ms)| *id == job.id && !timer.was_due(self.rows.now(), *ago_ms))
+    }
+
     fn next_timer(&self, timer: &Timer, is_alone: bool) -> Result<Next, R::Error> {
         let late = due_for(self.rows.now(), timer.due);
         let job = self.rows.job(timer.seq)?;
@@ -80,6 +86,7 @@ impl<R: ActorRows> Opening<'_, R> {
         if is_own && !is_known && !self.request.accepts.runs(&job.spec) {
             return Ok(Next::Blocked);
         }
+        let timer = timer.filter(|it| !self.arrived_before(&job.spec, it));
         if let Some(timer) = timer.filter(|it| it.overtakes(self.rows.now(), front, &job.spec)) {
             return self.next_timer(timer, false);
         }
@@ -120,16 +127,14 @@ impl<R: ActorRows> Opening<'_, R> {
         timer: Option<&Timer>,
     ) -> Result<Vec<Arc<JobSpec>>, R::Error> {
         let now = self.rows.now();
-        let is_next = |it: &&Stored| {
-            !it.is_blocked
-                && now.until(it.due) == 0
-                && timer.is_none_or(|timer| !timer.precedes(now, it))
-        };
+        let is_next = |it: &&Stored| !it.is_blocked && now.until(it.due) == 0;
         let (mut followers, mut bytes) = (Vec::new(), 0);
         for stored in behind.iter().take(self.turn.followers).take_while(is_next) {
             let Some(ClaimedJob { spec, .. }) = self.rows.job(stored.seq)? else { break };
             bytes += spec.arguments.len();
-            if bytes > CHUNK_BYTES_MAX || self.rows.is_limited(&spec) {
+            let is_later =
+                timer.is_some_and(|it| it.precedes(now, stored) && !self.arrived_before(&spec, it));
+            if is_later || bytes > CHUNK_BYTES_MAX || self.rows.is_limited(&spec) {
                 break;
             }
             followers.push(spec);

@@ -195,7 +195,10 @@ fn idle_hosts_only_poll() {
 fn calls_and_a_timer_run_in_the_order_of_their_times() {
     for_seeds(20, |seed| {
         // The timer is due during the first call. A call of over a second is stored while it runs.
-        for takes_ms in [&[800][..], &[800, 0, 0], &[1_500]] {
+        // So are the calls that share its turn or wait behind it.
+        for takes_ms in
+            [&[800][..], &[800, 0, 0], &[1_500], &[200, 600, 600], &[1_500, 0, 0], &[700; 5]]
+        {
             let mut world = mesh(seed, small());
             let arm =
                 world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600, ticks: 1 });

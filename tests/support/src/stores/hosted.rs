@@ -42,7 +42,15 @@ pub fn version(version: i64) -> State {
 
 /// A turn that claims nothing.
 pub fn reading(key: &str) -> OpenTurn {
-    OpenTurn { key: actor(key), known: 0, held: None, may_claim: false, followers: 9, probe: None }
+    OpenTurn {
+        key: actor(key),
+        known: 0,
+        held: None,
+        may_claim: false,
+        followers: 9,
+        probe: None,
+        arrivals: Vec::new(),
+    }
 }
 
 pub fn claiming(key: &str) -> OpenTurn {

@@ -111,6 +111,7 @@ pub(super) async fn host(
         key: actor(key),
         known: plan.state.unwrap_or_default(),
         held: before.first().copied(),
+        arrivals: Vec::new(),
         may_claim: plan.may_claim,
         followers: plan.followers,
         probe: plan.closes.then(|| message(0, key).into()),

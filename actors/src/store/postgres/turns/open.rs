@@ -27,6 +27,8 @@ struct TurnRow<'a> {
     known: i64,
     may_claim: bool,
     most: i32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    arrivals: Vec<(Uuid, i64)>,
     #[serde(flatten)]
     held: Option<Held>,
     #[serde(flatten)]
@@ -54,6 +56,7 @@ impl<'a> TurnRow<'a> {
             known: turn.known,
             may_claim: turn.may_claim,
             most: i32::try_from(turn.followers).unwrap_or(i32::MAX),
+            arrivals: turn.arrivals.iter().map(|(job, ms)| (uuid(job), number(*ms))).collect(),
             held: turn.held.map(|it| Held { held: uuid(&it.job), token: number(it.token.0) }),
             probe: turn.probe.as_deref().map(|it| Probe {
                 handler: it.handler.as_str(),

@@ -46,6 +46,17 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
         assert_eq!(close(&t.store, &a, turn).await, MORE);
     }
     assert_eq!(stored(&t).await, [3, 4, 5, 7, 101, 102, 106]);
+
+    // Calls count from their arrival.
+    put(&t, [timer(10, "l", 0)]).await;
+    t.clock.advance(5 * MS);
+    put(&t, [11, 12, 13].map(|n| message(n, "l"))).await;
+    for (ages_ms, ahead) in [([5, 5, 5], 0), ([6, 5, 0], 1), ([7, 6, 5], 2), ([6, 6, 6], 3)] {
+        let arrivals = (11..).map(id).zip(ages_ms).collect();
+        let opened = open(&t.store, &a, OpenTurn { arrivals, ..claiming("l") }).await;
+        let leads = matches!(opened.next, Next::Message(_));
+        assert_eq!(usize::from(leads) + opened.followers.len(), ahead, "{ages_ms:?}");
+    }
 }
 
 pub(super) async fn no_claim_or_insert_starts_a_timer(t: Subject) {

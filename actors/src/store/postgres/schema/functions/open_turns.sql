@@ -75,6 +75,12 @@ CREATE OR REPLACE FUNCTION meshwork.judge_first(
     ) a WHERE s.id = first AND j.id = first OFFSET 0
 $$;
 
+-- Returns the calls that arrived more than `ago_ms` ago. `arrivals` has pairs of an id and an age in milliseconds.
+CREATE OR REPLACE FUNCTION meshwork.arrived_before(arrivals json, ago_ms bigint) RETURNS uuid[] LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN ARRAY(SELECT (pair ->> 0)::uuid FROM json_array_elements(arrivals) pair WHERE (pair ->> 1)::bigint > ago_ms);
+END $$;
+
 -- Reads the actors in one snapshot. An actor whose front can be claimed is 'blocked' until that is done, and has the job at
 -- its position in `fronts`. `unsettled` has the first jobs of keys without a front, and `postponed` timers to postpone.
 CREATE OR REPLACE FUNCTION meshwork.survey_actors(
@@ -89,7 +95,8 @@ BEGIN
     FOR turn IN
         SELECT u.*, a.*, t.*, k.*, f.*
         FROM json_to_recordset(turns) u(
-            tenant text, key text, known bigint, may_claim boolean, most integer, held uuid, token bigint, handler text, queue text, limit_key text
+            tenant text, key text, known bigint, may_claim boolean, most integer, held uuid, token bigint, handler text, queue text, limit_key text,
+            arrivals json
         ) LEFT JOIN LATERAL (
             SELECT a.version, CASE WHEN a.version <> u.known THEN a.record END AS record
             FROM meshwork.states a WHERE a.tenant = u.tenant AND a.key = u.key OFFSET 0
@@ -100,8 +107,11 @@ BEGIN
             FROM (SELECT * FROM meshwork.timers_of(u.tenant, u.key, me.unix_ms, me.steady_ms) ORDER BY seq DESC) t
         ) t CROSS JOIN LATERAL (
             SELECT (SELECT f FROM meshwork.first_of_key(u.tenant, u.key) f) AS first,
+                CASE WHEN t.timer IS NOT NULL AND u.arrivals IS NOT NULL THEN meshwork.arrived_before(u.arrivals, me.steady_ms - t.timer[1]) END AS earlier,
                 EXISTS (SELECT FROM meshwork.holds h WHERE h.tenant = u.tenant AND h.serial_key = u.key OFFSET 0) AS has_hold OFFSET 0
-        ) k LEFT JOIN meshwork.judge_first(me, handlers, queues, k.first, u.held, u.token, t.timer, k.has_hold, u.may_claim) f ON true
+        ) k LEFT JOIN meshwork.judge_first(
+            me, handlers, queues, k.first, u.held, u.token, CASE WHEN k.first = ANY (k.earlier) THEN NULL ELSE t.timer END, k.has_hold, u.may_claim
+        ) f ON true
     LOOP
         it := ROW(
             coalesce(turn.version, 0), turn.record, turn.timers[:{LISTED_TIMERS_MAX}],
@@ -113,7 +123,7 @@ BEGIN
             it.next := turn.next;
             IF turn.is_followed AND it.next IN ('held', 'message', 'claimable') THEN
                 SELECT f.jobs, f.are_all AND it.is_complete INTO it.followers, it.is_complete
-                FROM meshwork.followers(me, turn.tenant, turn.key, turn.most, turn.timer) f;
+                FROM meshwork.followers(me, turn.tenant, turn.key, turn.most, turn.timer, turn.earlier) f;
             END IF;
         END IF;
         IF it.next = 'claimable' THEN

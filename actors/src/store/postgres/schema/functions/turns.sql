@@ -9,12 +9,13 @@ BEGIN
     ), CASE WHEN it.max > 0 AND EXISTS (
         SELECT FROM meshwork.job_states s WHERE s.tenant = it.tenant AND s.serial_key = it.key AND s.state IN ({UNFINISHED})
             AND s.due_by & {BEHIND} = {BEHIND}
-    ) THEN ARRAY(SELECT encode(unnest(f.jobs), 'hex') FROM meshwork.followers(me, it.tenant, it.key, it.max, NULL) f) ELSE '{}' END);
+    ) THEN ARRAY(SELECT encode(unnest(f.jobs), 'hex') FROM meshwork.followers(me, it.tenant, it.key, it.max, NULL, NULL) f) ELSE '{}' END);
 END $$;
 
 -- Returns the followers that are ahead of the position `timer`, as [due_ms, seq], and whether no others were seen.
+-- The jobs in `earlier` count as ahead of it.
 CREATE OR REPLACE FUNCTION meshwork.followers(
-    me meshwork.caller, of_tenant text, of_key text, most integer, timer bigint[], OUT jobs bytea[], OUT are_all boolean
+    me meshwork.caller, of_tenant text, of_key text, most integer, timer bigint[], earlier uuid[], OUT jobs bytea[], OUT are_all boolean
 ) LANGUAGE plpgsql STABLE AS $$
 DECLARE
     next record;
@@ -26,7 +27,8 @@ BEGIN
         SELECT s.limit_key, s.queue, s.handler, j.* FROM meshwork.job_states s CROSS JOIN LATERAL (
             SELECT meshwork.whole(s, j, me.steady_ms), octet_length(j.arguments) AS bytes, s.handler <> 0 AND s.due_by < {BLOCKED}
                 AND s.due_ms <= CASE s.due_by & {CLOCK_BIT} WHEN {WALL_CLOCK} THEN me.unix_ms ELSE me.steady_ms END
-                AND (timer IS NULL OR ARRAY[meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq] < timer) AS is_due
+                AND (timer IS NULL OR ARRAY[meshwork.steady_due(s.due_by, s.due_ms, me.unix_ms, me.steady_ms), s.seq] < timer
+                    OR array_position(earlier, s.id) IS NOT NULL) AS is_due
             FROM meshwork.jobs j WHERE j.id = s.id OFFSET 0
         ) j
         WHERE s.tenant = of_tenant AND s.serial_key = of_key AND s.state IN ({UNFINISHED}) AND s.due_by & {BEHIND} = {BEHIND}
