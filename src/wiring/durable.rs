@@ -49,6 +49,7 @@ impl Recipients {
             },
             courier: w.recipient(from, &to.courier),
             nudges: w.recipient(from, &to.jobs.deque),
+            shed: w.recipient(from, &to.jobs.deque),
             events: w.recipient(from, &to.jobs.collector),
             failed: w.recipient(from, &to.jobs.lease_keeper),
         };

@@ -558,6 +558,31 @@ async fn a_deadlock_withdraws_only_a_message_that_no_other_producer_can_name() {
 }
 
 #[actix::test]
+async fn wait_max_refuses_enqueued_messages_while_those_of_the_tenant_wait() {
+    let shop = Shop::new();
+    let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));
+    let node = shop.builder("a").tenant("default", impatient).job(export);
+    let a = node.actor::<Till, Pay>().start().await.unwrap();
+    let ids = [JobId::new(), JobId::new(), JobId::new()];
+    a.enqueue_all(ids.map(|id| to("k", &Pay::Later).id(id))).await.unwrap();
+    for (nth, id) in ids[..2].iter().enumerate() {
+        eventually("it runs", async || shop.log.count("Later") > nth).await;
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        a.cancel_all(vec![*id]).await.unwrap();
+    }
+    eventually("the last runs", async || shop.log.count("Later") == 3).await;
+    let is_refused = async |message: Enqueue<Pay>| {
+        matches!(a.enqueue(message).await, Err(EnqueueError::Overloaded { .. }))
+    };
+    eventually("it sheds", async || is_refused(to("k", &Pay::Now)).await).await;
+    assert!(is_refused(to("other", &Pay::Now)).await);
+    a.enqueue(to("k", &Pay::Now).tenant("acme")).await.unwrap();
+    a.enqueue(Enqueue::new(&Export { calls: false })).await.unwrap();
+    shop.gate.close();
+    eventually("it recovers", async || a.enqueue(to("k", &Pay::Now)).await.is_ok()).await;
+}
+
+#[actix::test]
 async fn wait_max_refuses_calls_only_to_the_actor_whose_messages_wait() {
     let shop = Shop::new();
     let impatient = meshwork::TenantOptions::new().wait_max(Duration::from_millis(50));

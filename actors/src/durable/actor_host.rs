@@ -17,7 +17,7 @@
 //! - reads, claims and commits to the store (see `requests.rs`);
 //! - [`RunTurns`] and [`InspectRecord`] to the shards;
 //! - [`Dispatch`] to the courier;
-//! - [`NudgeNodes`] to the deque owner;
+//! - [`NudgeNodes`] and [`ShedMessages`] to the deque owner;
 //! - [`MessageEvents`] to the result collector;
 //! - [`RequestFailed`] to the lease keeper.
 
@@ -43,7 +43,8 @@ pub use self::requests::StoreRecipients;
 use super::messages::{CallActor, InspectRecord, NewTurn, RunTurns, TurnsRan};
 use crate::jobs::attempt::{Alive, Polling};
 use crate::jobs::messages::{
-    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, News, NudgeNodes, RequestFailed,
+    AuditClaims, AwaitIdle, CancelAll, CancelClaims, MessageEvents, News, NudgeNodes,
+    RequestFailed, ShedMessages,
 };
 use crate::jobs::records;
 use crate::runtime::clock::unix_ms;
@@ -82,6 +83,8 @@ pub struct Recipients {
     pub courier: Recipient<Dispatch>,
     /// `DequeOwner`.
     pub nudges: Recipient<NudgeNodes>,
+    /// `DequeOwner`.
+    pub shed: Recipient<ShedMessages>,
     /// `ResultCollector`.
     pub events: Recipient<MessageEvents>,
     /// `LeaseKeeper`.
@@ -205,6 +208,7 @@ impl Carrier for ActorHost {
                 self.payloads.entry(node).or_default().push(frame.encode());
             }
             Effect::Nudge(node, nudge) => self.nudges.push((node, nudge)),
+            Effect::Shed(late) => self.recipients.shed.do_send(ShedMessages(late)),
             // The callers may have given up.
             Effect::Reply(caller, reply) => {
                 let Some((sender, handler)) = self.callers.remove(&caller) else { return };

@@ -9,7 +9,7 @@
 //! - the [`SaveStep`] of a flow that starts children, which it plans and passes on to the store;
 //! - [`Reports`] from the executor;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] from the stealer;
-//! - [`NudgeNodes`] from the host of actors;
+//! - [`NudgeNodes`] and [`ShedMessages`] from the host of actors;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
 //! - [`Nudged`] and [`Surveyed`] from the gossip socket;
 //! - [`Nudged`], [`PushSorted`], [`ClearDeque`] and [`AuditClaims`] from the lease keeper;
@@ -60,7 +60,7 @@ use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::jobs::messages::{
     AcquirePermits, AuditClaims, ClearDeque, CloseDeque, FindWork, Finished, JobEvent, LowWater,
     News, NudgeNodes, PushSorted, ReadDepths, ReadExclusions, ReadQuarantined, ReadUnserved,
-    ReleasePermits, Reports, RequestFailed, Run, Settle, Surrender,
+    ReleasePermits, Reports, RequestFailed, Run, Settle, ShedMessages, Surrender,
 };
 use crate::jobs::records;
 use crate::membership::hints::Hints;
@@ -438,6 +438,14 @@ impl Handler<NudgeNodes> for DequeOwner {
 
     fn handle(&mut self, NudgeNodes(nudges): NudgeNodes, ctx: &mut Self::Context) {
         self.inputs(nudges.into_iter().map(|(node, it)| Input::Notice(Notice::For(node, it))), ctx);
+    }
+}
+
+impl Handler<ShedMessages> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, ShedMessages(late): ShedMessages, _: &mut Self::Context) {
+        self.driver.machine_mut().shed_messages(late);
     }
 }
 

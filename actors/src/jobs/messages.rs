@@ -5,6 +5,7 @@
 //! The capacity of the deque (the node's local run queue) is counted in permits, one per job. An
 //! actor that looks for work acquires permits, and releases those that it did not use.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -421,6 +422,11 @@ pub struct MessageEvents(pub Vec<(JobEvent, bool)>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
+
+/// Asks `DequeOwner` to reject messages to the actors of exactly these tenants, which wait so long.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ShedMessages(pub BTreeMap<Tenant, Duration>);
 
 /// Asks `DequeOwner` which handlers have waiting jobs and no present node that runs them.
 #[derive(Clone, Copy, Debug, Message)]

@@ -31,7 +31,7 @@ use super::readers::Readers;
 use super::record::type_of;
 use super::seats::Seats;
 use super::stranded::Stranded;
-use crate::fair::{Gates, Sharing};
+use crate::fair::{Gates, Overload, Sharing};
 use crate::handlers::HandlerSet;
 use crate::id::{HandlerName, NodeId, Owner, Tenant};
 use crate::job::{Claim, ClaimedJob, JobSpec, RetryPolicy};
@@ -109,6 +109,9 @@ pub struct Host {
     suspects: VecDeque<(StateKey, Instant)>,
     last_suspect: Option<(StateKey, Instant)>,
     sweep_at: Option<Instant>,
+    /// How long stored messages wait, and whether the last [`Effect::Shed`] named a tenant.
+    overload: Overload,
+    is_shedding: bool,
 
     // The calls.
     /// The callers that are handlers or singletons, each with whether it awaits a stored message.
@@ -166,6 +169,8 @@ impl Host {
             suspects: VecDeque::new(),
             last_suspect: None,
             sweep_at: None,
+            overload: Overload::new(config.sharing.tenants.clone()),
+            is_shedding: false,
             handlers: BTreeMap::new(),
             call_units: Default::default(),
             relayed: BTreeMap::new(),
@@ -374,6 +379,20 @@ impl Host {
         );
     }
 
+    /// Reports the tenants that still have stored messages, and whose messages exceed their `wait_max`.
+    fn shed(&mut self) {
+        let waiting = self.busy.values().filter(|it| it.leader.is_some() || !it.waited.is_zero());
+        let late = waiting.filter_map(|it| {
+            let waited = self.overload.refuses(self.now, &it.key.tenant, || true, || true)?;
+            Some((it.key.tenant.clone(), waited))
+        });
+        let late: BTreeMap<_, _> = late.collect();
+        let was_shedding = std::mem::replace(&mut self.is_shedding, !late.is_empty());
+        if was_shedding || self.is_shedding {
+            self.effects.push_back(Effect::Shed(late));
+        }
+    }
+
     /// Does whatever the last inputs have made possible.
     fn advance(&mut self) {
         std::mem::take(&mut self.stirred).iter().for_each(|key| self.stir(key));
@@ -391,6 +410,9 @@ impl Host {
         self.send_batches();
         if self.is_open() {
             self.claim();
+        }
+        if self.is_shedding && self.busy.is_empty() {
+            self.shed();
         }
         if !self.is_idle() {
             self.sweep_at.get_or_insert(self.now + SWEEP_EVERY);
@@ -488,6 +510,7 @@ impl Machine for Host {
         }
         if self.sweep_at.take_if(|at| *at <= now).is_some() {
             self.sweep_calls();
+            self.shed();
             self.resume_settled();
             self.with_each(|it| it.phase == Phase::Resting, |_, actor| actor.phase = Phase::Ready);
         }

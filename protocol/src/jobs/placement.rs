@@ -97,6 +97,8 @@ pub struct Placement {
     handlers: KnownHandlers,
     /// The handlers of this node's durable actors.
     hosted: BTreeSet<HandlerName>,
+    /// The tenants whose messages to those actors wait too long, each with that time.
+    late_messages: BTreeMap<Tenant, Duration>,
     ring: Arc<HashRing>,
     runners: Runners,
     rng: fastrand::Rng,
@@ -115,6 +117,7 @@ impl Placement {
             me,
             handlers,
             hosted: BTreeSet::new(),
+            late_messages: BTreeMap::new(),
             rng: fastrand::Rng::with_seed(seed),
             inserts: Inserts::default(),
             is_leaving: false,
@@ -124,6 +127,11 @@ impl Placement {
     /// This node begins nothing more: from now on jobs are for others, where any can run them.
     pub fn leave(&mut self) {
         self.is_leaving = true;
+    }
+
+    /// Sets the tenants whose messages to actors are rejected, each with how long its messages wait.
+    pub fn shed_messages(&mut self, late: BTreeMap<Tenant, Duration>) {
+        self.late_messages = late;
     }
 
     /// Sets the handlers of this node's durable actors.
@@ -189,7 +197,13 @@ impl Placement {
         for spec in &specs {
             let (jobs, needs_slot) = by_tenant.entry(&spec.tenant).or_default();
             *jobs += 1;
-            *needs_slot |= !self.is_for_actor(spec);
+            if !self.is_for_actor(spec) {
+                *needs_slot = true;
+            } else if !self.is_leaving
+                && let Some(&waited) = self.late_messages.get(&spec.tenant)
+            {
+                return Err(Refusal::Overloaded { tenant: spec.tenant.clone(), waited });
+            }
         }
         for (tenant, (jobs, needs_slot)) in by_tenant {
             if needs_slot && let Some(waited) = overload(tenant) {

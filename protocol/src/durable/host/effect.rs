@@ -1,11 +1,12 @@
 //! The inputs and effects of a host.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::durable::frame::{Frame, Reply};
 use crate::durable::turn::{Ran, Task};
-use crate::id::{Generation, NodeId};
+use crate::id::{Generation, NodeId, Tenant};
 use crate::job::{Claim, ClaimedJob, Disposition, JobSpec};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::tidings::Tidings;
@@ -129,6 +130,8 @@ pub enum Effect {
     Send(NodeId, Frame),
     /// Let the dispatcher nudge a node, which may be this one.
     Nudge(NodeId, Nudge),
+    /// Let the dispatcher reject the new messages of exactly these tenants, whose stored ones wait so long.
+    Shed(BTreeMap<Tenant, Duration>),
     /// Answer a caller on this node.
     Reply(u64, Reply),
     /// Count or log something.

@@ -298,6 +298,7 @@ impl Host {
         actor.waited = actor.leader.as_ref().map_or(Duration::ZERO, |it| it.job.due_for);
         if let Some(leader) = actor.leader.as_mut().filter(|it| !it.has_begun) {
             leader.has_begun = true;
+            self.overload.observe(self.now, &actor.key.tenant, actor.waited);
             self.effects.push_back(Effect::Event(Event::Began(leader.job.clone())));
         }
         let (known, ids) = (&actor.known, actor.cast.messages.iter().map(|it| &it.spec.id));

@@ -146,6 +146,7 @@ impl Jobs {
                     let notice = deque::Input::Notice(Notice::For(node, nudge));
                     self.post(Part::Actors, Message::Deque(ToDeque::Input(notice)));
                 }
+                Effect::Shed(late) => self.dispatcher.shed_messages(late),
                 Effect::Reply(caller, reply) => {
                     let job = it.callers.remove(&caller).expect("a caller gets only one reply");
                     self.outputs.push_back(match reply {

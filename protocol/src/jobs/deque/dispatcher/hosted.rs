@@ -1,9 +1,10 @@
 //! Leaves the messages of durable actors to their host, and passes on the news that it needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::{Dispatcher, Effect, Input, Plan};
-use crate::id::HandlerName;
+use crate::id::{HandlerName, Tenant};
 use crate::jobs::executor::Report;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::tidings::{Mesh, Tidings};
@@ -14,6 +15,11 @@ impl Dispatcher {
     pub fn beside_host(mut self, handlers: BTreeSet<HandlerName>) -> Self {
         self.placement.set_hosted(handlers.clone());
         Self { hosted: Some(handlers), ..self }
+    }
+
+    /// Sets the tenants whose messages to actors are rejected, each with how long its messages wait.
+    pub fn shed_messages(&mut self, late: BTreeMap<Tenant, Duration>) {
+        self.placement.shed_messages(late);
     }
 
     pub(super) fn is_hosted(&self, handler: &HandlerName) -> bool {
