@@ -11,6 +11,7 @@ use actix_rt::time::sleep;
 use arc_swap::ArcSwap;
 use meshwork_protocol::limits::PARCEL_RECEIPT_EVERY;
 use meshwork_protocol::member::Member;
+use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::parcels::{Outbox, Progress};
 use meshwork_protocol::wire::parcel::{ParcelFrame, Receipt, Service};
 use meshwork_protocol::wire::stream::StealFrame;
@@ -18,7 +19,6 @@ use tokio::sync::Notify;
 
 use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
-use crate::runtime::clock::Clock;
 use crate::transport::channel::{Endpoint, Reader, Writer};
 use crate::transport::links::{Connector, LinkError};
 
@@ -64,6 +64,14 @@ pub(super) struct Outbound {
 struct Session {
     progress: RefCell<Progress>,
     is_closing: Cell<bool>,
+    opened_at: tokio::time::Instant,
+}
+
+impl Session {
+    /// Returns the time since the opening, by the runtime's clock like the stream's other timeouts.
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.opened_at.elapsed()
+    }
 }
 
 impl Outbound {
@@ -76,8 +84,9 @@ impl Outbound {
             }
             channel.send(&StealFrame::Parcels).await?;
             let (reader, writer) = channel.split();
-            let progress = RefCell::new(Progress::new(Clock.now()));
-            let session = Session { progress, is_closing: Cell::new(false) };
+            let progress = RefCell::new(Progress::new(Instant::ZERO));
+            let opened_at = tokio::time::Instant::now();
+            let session = Session { progress, is_closing: Cell::new(false), opened_at };
             tokio::select! {
                 biased;
                 Err(error) = self.write(writer, &session) => return Err(error),
@@ -91,7 +100,7 @@ impl Outbound {
     async fn write(&self, mut writer: Writer, session: &Session) -> Result<Infallible, LinkError> {
         let Queue { outbox, wake_writer, has_sent } = &*self.queue;
         loop {
-            let (now, is_empty) = (Clock.now(), self.queue.is_empty());
+            let (now, is_empty) = (session.now(), self.queue.is_empty());
             let is_idle = is_empty && session.progress.borrow().is_idle(now);
             if is_idle || (writer.is_outdated() && outbox.borrow().is_between_payloads()) {
                 session.progress.borrow_mut().send(now);
@@ -121,7 +130,7 @@ impl Outbound {
             if has_lost {
                 self.services.report_loss(&self.peer.id);
             }
-            session.progress.borrow_mut().confirm(Clock.now(), frames);
+            session.progress.borrow_mut().confirm(session.now(), frames);
             if session.is_closing.get() && session.progress.borrow().is_confirmed() {
                 return Ok(());
             }
@@ -134,7 +143,7 @@ impl Outbound {
             if !is_member(&self.table, &self.peer.id, self.peer.generation) {
                 return LinkError::NoMember;
             }
-            if session.progress.borrow().is_stalled(Clock.now()) {
+            if session.progress.borrow().is_stalled(session.now()) {
                 return LinkError::ResponseTimeout;
             }
             // The stream may have become idle or outdated.
