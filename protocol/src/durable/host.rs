@@ -25,7 +25,10 @@ use self::actor::{Actor, Call, Known, Phase, Stirred};
 pub use self::effect::{Effect, Event, Input, Request, Response};
 use super::cache::Cache;
 use super::intake::{Errand, Intake};
-use super::limits::{BUSY_ACTORS_MAX, CLAIMED_MESSAGES_MAX, CLAIMED_UNDER_LIMITS_MAX, SWEEP_EVERY};
+use super::limits::{
+    BUSY_ACTORS_MAX, CLAIMED_MESSAGES_MAX, CLAIMED_UNDER_LIMITS_MAX, REPEATS_SUSPECTED_FOR,
+    SWEEP_EVERY,
+};
 use super::outbox::Outbox;
 use super::readers::Readers;
 use super::record::type_of;
@@ -128,6 +131,8 @@ pub struct Host {
     mesh: Mesh,
     /// The peers that get no frames, and until when.
     unlinked: BTreeMap<NodeId, Instant>,
+    /// Until when a repeated call may be the cause of a recent crash.
+    suspects_repeats_until: Instant,
     readers: Readers,
 
     // The store.
@@ -178,6 +183,7 @@ impl Host {
             clearances: BTreeMap::new(),
             mesh: Mesh::alone(&owner.node, &config.here),
             unlinked: BTreeMap::new(),
+            suspects_repeats_until: Instant::ZERO,
             readers: Readers::default(),
             intake: Intake::new(
                 &owner.node,
@@ -299,6 +305,7 @@ impl Host {
         match tidings {
             Tidings::Mesh(mesh) => {
                 self.mesh = mesh;
+                self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
                 let waiting = self.readers.clear();
                 self.resume(&waiting);
             }

@@ -37,6 +37,10 @@ pub const RELAY_PATIENCE: Duration = Duration::from_secs(2);
 /// message is not handled again, and one that crashes its node is counted.
 pub const NEW_CALL_AGE: Duration = Duration::from_secs(1);
 
+/// For this long after a node's start, a lost link or a change of the members, a repeated call may have caused
+/// a crash. At other times such calls share turns, because most only have an id that the caller has chosen.
+pub const REPEATS_SUSPECTED_FOR: Duration = Duration::from_secs(60);
+
 /// How often a call can be passed on: to the key's owner, and from there to a node that can read the state.
 pub const HOPS_MAX: u8 = 2;
 

@@ -7,9 +7,13 @@ use std::time::Duration;
 use crate::durable::seats::Lane;
 use crate::durable::turn::Ran;
 use crate::id::{JobId, NodeId};
-use crate::job::{Claim, ClaimedJob, JobSpec};
+use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::store::turns::{State, StateKey};
 use crate::time::Instant;
+
+/// Marks a stored call that may have crashed a node. It delays nothing, and every store keeps it. Such a
+/// message is never a follower, because only a leader is charged with a crash.
+pub(super) const MUST_LEAD: Due = Due::After { ms: 0 };
 
 /// A message that is not stored, and whose caller waits.
 #[derive(Debug)]

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Call, Phase, Stirred};
+use super::actor::{Actor, Call, MUST_LEAD, Phase, Stirred};
 use super::effect::{Effect, Event, Request};
 use crate::durable::frame::{Frame, Message, Reply};
 use crate::durable::limits::{
     ARRIVALS_MAX, CALL_PATIENCE, CALL_UNITS_MAX, CLEARANCE, NEW_CALL_AGE, PEER_PAUSE,
-    RELAY_PATIENCE, VERDICTS_MAX,
+    RELAY_PATIENCE, REPEATS_SUSPECTED_FOR, VERDICTS_MAX,
 };
 use crate::id::NodeId;
 use crate::job::{ClaimedJob, Due, JobSpec, Permit};
@@ -184,6 +184,7 @@ impl Host {
 
     /// Stops waiting for a peer, and avoids it for a while.
     pub(super) fn unlink(&mut self, node: &NodeId) {
+        self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
         self.unlinked.retain(|_, until| self.now < *until);
         if self.unlinked.insert(node.clone(), self.now + PEER_PAUSE).is_none() {
             // This stands for the announcements that it may have missed.
@@ -197,8 +198,9 @@ impl Host {
 
     /// Stores a call that another node has not answered. That node may have handled it, or died of it.
     fn take_back(&mut self, call: Call) {
+        let call = Call { is_new: false, ..call };
         if self.hosts(&call.job) {
-            self.deliver(Call { is_new: false, ..call });
+            self.deliver(call);
         } else {
             self.insert(vec![call], false, false);
         }
@@ -277,10 +279,14 @@ impl Host {
 
     fn insert(&mut self, calls: Vec<Call>, is_of_mailbox: bool, may_lead: bool) {
         let (number, me) = (self.number(), &self.owner.node);
-        let jobs = calls.iter().enumerate().map(|(nth, Call { job, .. })| {
+        let jobs = calls.iter().enumerate().map(|(nth, Call { job, is_new, .. })| {
             let leads = may_lead && nth == 0;
             let affinity = self.host_of(job).unwrap_or_else(|| self.place(job, me));
-            NewJob { spec: job.clone(), affinity, claim: leads, start: leads }
+            let mut spec = job.clone();
+            if !*is_new && self.now < self.suspects_repeats_until {
+                Arc::make_mut(&mut spec).due = MUST_LEAD;
+            }
+            NewJob { spec, affinity, claim: leads, start: leads }
         });
         let insert = Insert { owner: self.owner.clone(), jobs: jobs.collect() };
         self.effects.push_back(Effect::Store(Request::Insert(number, insert)));

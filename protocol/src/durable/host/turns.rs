@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Cast, Phase, Stirred, View, elapsed_ms};
+use super::actor::{Actor, Cast, MUST_LEAD, Phase, Stirred, View, elapsed_ms};
 use super::effect::{Effect, Event, Request};
 use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
 use crate::durable::turn::{Ran, Task};
@@ -270,7 +270,7 @@ impl Host {
         let mut messages: Vec<_> = actor.leader.iter().map(|leader| leader.job.clone()).collect();
         let mut calls_below = actor.view.as_ref().map_or(u64::MAX, |view| view.calls_below);
         for job in actor.view.iter().flat_map(|view| &view.followers) {
-            if !may_join(job, messages.len()) {
+            if job.due == MUST_LEAD || !may_join(job, messages.len()) {
                 calls_below = 0;
                 break;
             }

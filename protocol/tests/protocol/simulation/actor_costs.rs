@@ -144,9 +144,9 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
     for_seeds(40, |seed| {
         // The store cannot count a crash of a call that it does not have, or of a follower. A call that is
-        // repeated behind other messages is first the one and then the other.
+        // repeated behind other messages leads a turn, so it is never both.
         for (path, ahead, uncounted) in
-            [(Path::Enqueue, 0, 0), (Path::Enqueue, 8, 1), (Path::Call, 0, 1), (Path::Call, 8, 2)]
+            [(Path::Enqueue, 0, 0), (Path::Enqueue, 8, 1), (Path::Call, 0, 1), (Path::Call, 8, 1)]
         {
             let (mut world, key) = (mesh(seed, small()), seed as usize);
             let mut orders = vec![to(key, 1); 2 * ahead + 1];
