@@ -18,7 +18,7 @@ use meshwork_actors::store::sqlite::Durability;
 use meshwork_protocol::fair::TenantOptions;
 use meshwork_protocol::membership::config::SwimConfig;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
-use meshwork_protocol::store::retention::{Retention, rules_of};
+use meshwork_protocol::store::retention::{Retention, given_periods, rules_of};
 use meshwork_protocol::store::retention_rules::RuleScope;
 use meshwork_protocol::transport::keyring::{Encryption, Key, Keyring};
 use meshwork_protocol::wire::version::WireVersion;
@@ -915,8 +915,8 @@ impl MeshBuilder {
     /// Sets how long finished jobs stay in the store. Defaults to 7 days for succeeded and
     /// cancelled jobs, and 30 days for dead jobs.
     ///
-    /// The node stores all three periods for the whole mesh, and they stay if it later starts without
-    /// them. While nodes disagree, the longer period applies. [`Mesh::set_retention`] takes precedence.
+    /// The node stores the periods that you set for the whole mesh. Those that you leave out keep their stored
+    /// values. While nodes disagree, the longer period applies. [`Mesh::set_retention`] takes precedence.
     ///
     /// # Examples
     ///
@@ -929,16 +929,16 @@ impl MeshBuilder {
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
     /// ```
     pub fn retention(mut self, retention: Retention) -> Self {
-        let Retention { succeeded, cancelled, dead, .. } = retention;
-        let periods = [("succeeded", succeeded), ("cancelled", cancelled), ("dead", dead)];
-        self.config.retention = periods.map(|(state, age)| (state.into(), age)).into();
+        self.config.retention =
+            given_periods(retention).map(|(state, age)| (state.name().into(), age)).collect();
         self
     }
 
-    /// Sets all three [retention](Self::retention) periods for the jobs of one handler, in any queue.
+    /// Sets the [retention](Self::retention) periods for the jobs of one handler, in any queue.
     ///
     /// They also apply to jobs that have already finished. They stay in the store until
-    /// [`Mesh::remove_retention`] removes them.
+    /// [`Mesh::remove_retention`] removes them. A period that you leave out keeps the value that is
+    /// stored for this handler, or else gets its default.
     pub fn handler_retention(mut self, handler: &str, retention: Retention) -> Self {
         self.config.retention_rules.extend(rules_of(RuleScope::Handler, handler, retention));
         self

@@ -71,3 +71,26 @@ async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
     .await;
     assert_eq!(mesh.counts().await.unwrap().of(meshwork::JobState::Succeeded), kept);
 }
+
+#[actix::test]
+async fn setting_one_period_leaves_the_other_stored_ones() {
+    let (t, week) = (Subject::sqlite(), Retention::new().succeeded);
+    for (retention, kept_forever) in [
+        (Retention::indefinite(), 9),
+        (Retention::new(), 9),
+        (Retention::new().succeeded(week), 6),
+        (Retention::new().cancelled(week), 3),
+        (Retention::new().dead(week), 0),
+    ] {
+        let node = Mesh::builder("a").store(Store::shared(t.store.clone())).retention(retention);
+        let node = node.queue_retention("audit", retention).handler_retention("ping", retention);
+        let mesh = node.start().await.unwrap();
+        let rules = mesh.retention().await.unwrap();
+        assert_eq!(
+            rules.iter().filter(|it| it.age_ms.is_none()).count(),
+            kept_forever,
+            "{rules:?}"
+        );
+        mesh.shutdown(Duration::ZERO).await;
+    }
+}

@@ -6,7 +6,7 @@ use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::limits::RETENTION_TRIES_MAX;
 use meshwork_protocol::store::retention_policy::{
-    Declared, Periods, Policy, RetentionError, RetentionStatus,
+    NodeRetention, Periods, Policy, RetentionError, RetentionStatus,
 };
 use meshwork_protocol::store::{Leases, StoreError, StoreResult};
 
@@ -38,7 +38,11 @@ impl Admin<'_> {
     }
 
     /// Stores the periods in the settings of `node`, and returns the resulting policy.
-    pub async fn declare_retention(self, node: &NodeId, periods: &Declared) -> StoreResult<Policy> {
+    pub async fn declare_retention(
+        self,
+        node: &NodeId,
+        periods: &NodeRetention,
+    ) -> StoreResult<Policy> {
         let declared =
             self.edit_policy(|policy| policy.declare(node, periods).map(|()| policy.clone()));
         declared.await.map_err(|error| match error {

@@ -38,7 +38,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// let retention = Retention::new().succeeded(Duration::from_secs(3_600)).dead(None);
 /// ```
 #[doc(alias = "pruning")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 #[non_exhaustive]
 pub struct Retention {
     /// How long succeeded jobs and their results are kept. `None` keeps them indefinitely.
@@ -47,11 +47,24 @@ pub struct Retention {
     pub cancelled: Option<Duration>,
     /// How long dead jobs are kept. `None` keeps them indefinitely.
     pub dead: Option<Duration>,
+    /// Which of the three periods a method has set, even if to its default.
+    is_set: [bool; 3],
+}
+
+impl PartialEq for Retention {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_state() == other.by_state()
+    }
 }
 
 impl Default for Retention {
     fn default() -> Self {
-        Self { succeeded: Some(7 * DAY), cancelled: Some(7 * DAY), dead: Some(30 * DAY) }
+        Self {
+            succeeded: Some(7 * DAY),
+            cancelled: Some(7 * DAY),
+            dead: Some(30 * DAY),
+            is_set: [false; 3],
+        }
     }
 }
 
@@ -64,14 +77,14 @@ impl Retention {
 
     /// Returns a retention that never deletes any job.
     pub fn indefinite() -> Self {
-        Self { succeeded: None, cancelled: None, dead: None }
+        Self { succeeded: None, cancelled: None, dead: None, is_set: [true; 3] }
     }
 
     /// Sets how long succeeded jobs and their results are kept. Must be at least 1 minute, or
     /// `None` to keep them indefinitely. Defaults to 7 days.
     #[must_use]
     pub fn succeeded(self, age: impl Into<Option<Duration>>) -> Self {
-        Self { succeeded: age.into(), ..self }
+        Self { succeeded: age.into(), ..self.mark_set(0) }
     }
 
     /// Deletes a succeeded job as soon as its outcome has been delivered.
@@ -88,19 +101,24 @@ impl Retention {
     /// indefinitely. Defaults to 7 days.
     #[must_use]
     pub fn cancelled(self, age: impl Into<Option<Duration>>) -> Self {
-        Self { cancelled: age.into(), ..self }
+        Self { cancelled: age.into(), ..self.mark_set(1) }
     }
 
     /// Sets how long dead jobs are kept. Must be at least 1 minute, or `None` to keep them
     /// indefinitely. Defaults to 30 days.
     #[must_use]
     pub fn dead(self, age: impl Into<Option<Duration>>) -> Self {
-        Self { dead: age.into(), ..self }
+        Self { dead: age.into(), ..self.mark_set(2) }
     }
 
     /// Iterates over the states whose jobs are eventually deleted, each with its retention period.
     pub fn ages(&self) -> impl Iterator<Item = (JobState, Duration)> + use<> {
         self.by_state().into_iter().filter_map(|(state, age)| Some((state, age?)))
+    }
+
+    fn mark_set(mut self, period: usize) -> Self {
+        self.is_set[period] = true;
+        self
     }
 
     pub(super) fn by_state(&self) -> [(JobState, Option<Duration>); 3] {
@@ -112,9 +130,20 @@ impl Retention {
     }
 }
 
+/// Iterates over the periods that were set by a method, or changed through their field.
+pub fn given_periods(retention: Retention) -> impl Iterator<Item = (JobState, Option<Duration>)> {
+    let (periods, defaults) = (retention.by_state(), Retention::new().by_state());
+    (0..3_usize)
+        .filter(move |&n| retention.is_set[n] || periods[n] != defaults[n])
+        .map(move |n| periods[n])
+}
+
 /// Returns the rules that give one handler or queue these periods.
 pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> [RetentionRule; 3] {
-    retention.by_state().map(|(state, age)| RetentionRule { state, scope, name: name.into(), age })
+    retention.by_state().map(|(state, age)| {
+        let is_given = given_periods(retention).any(|it| it.0 == state);
+        RetentionRule { state, scope, name: name.into(), age, is_given }
+    })
 }
 
 /// Schedules the steps in which old jobs are deleted.

@@ -23,6 +23,31 @@ mod tests;
 /// The periods in a node's settings, by selector. `None` is forever.
 pub type Declared = BTreeMap<String, Option<Duration>>;
 
+/// The retention settings of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeRetention {
+    given: Declared,
+    /// The defaults of the periods that handlers and queues leave out. They never replace a stored rule.
+    fallbacks: Declared,
+}
+
+impl NodeRetention {
+    /// Combines the periods of the jobs without a rule with the rules of handlers and queues.
+    pub fn new(mut given: Declared, rules: &[RetentionRule]) -> Self {
+        let mut fallbacks = Declared::new();
+        for rule in rules {
+            let periods = if rule.is_given { &mut given } else { &mut fallbacks };
+            periods.insert(rule.selector(), rule.age);
+        }
+        Self { given, fallbacks }
+    }
+
+    /// Returns `true` if the node has no period to store.
+    pub fn is_empty(&self) -> bool {
+        self.given.is_empty() && self.fallbacks.is_empty()
+    }
+}
+
 /// An error returned when a retention rule is set or removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -140,7 +165,15 @@ impl Policy {
     ///
     /// # Errors
     /// Fails if there would be too many rules. The policy must then be discarded.
-    pub fn declare(&mut self, node: &NodeId, periods: &Declared) -> Result<(), RetentionError> {
+    pub fn declare(
+        &mut self,
+        node: &NodeId,
+        settings: &NodeRetention,
+    ) -> Result<(), RetentionError> {
+        let NodeRetention { given: periods, fallbacks } = settings;
+        for (selector, &age) in fallbacks {
+            self.rules.entry(selector.clone()).or_insert(Rule { age, is_default: true });
+        }
         for declaration in &mut self.declarations {
             declaration.nodes.remove(node);
         }
@@ -201,7 +234,8 @@ impl Policy {
         let rules = self.rules.iter().filter_map(|(selector, rule)| {
             Some(RetentionRule { age: rule.age, ..RetentionRule::parse(selector)? })
         });
-        Periods { others: Retention { succeeded, cancelled, dead }, rules: rules.collect() }
+        let others = Retention::new().succeeded(succeeded).cancelled(cancelled).dead(dead);
+        Periods { others, rules: rules.collect() }
     }
 
     /// Lists the rules by selector, with the built-in ones that still apply.

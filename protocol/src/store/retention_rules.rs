@@ -38,6 +38,8 @@ pub struct RetentionRule {
     pub scope: RuleScope,
     pub name: String,
     pub age: Option<Duration>,
+    /// `false` if the age is the default of a period that the settings leave out.
+    pub is_given: bool,
 }
 
 impl RetentionRule {
@@ -50,7 +52,7 @@ impl RetentionRule {
             "handler" => RuleScope::Handler,
             _ => return None,
         };
-        Some(Self { state, scope, name: parts.next()?.into(), age: None })
+        Some(Self { state, scope, name: parts.next()?.into(), age: None, is_given: true })
     }
 
     /// Returns the `STATE:SCOPE:NAME` of the rule.

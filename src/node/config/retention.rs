@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use meshwork_protocol::store::limits::RETENTION_RULES_MAX;
 use meshwork_protocol::store::retention::Retention;
-use meshwork_protocol::store::retention_policy::Declared;
+use meshwork_protocol::store::retention_policy::NodeRetention;
 use meshwork_protocol::store::retention_rules::{RetentionRule, check_rule};
 
 use crate::node::config::{Config, ConfigError, shown};
 
 impl Config {
-    /// Returns the retention periods that were given explicitly.
-    pub(crate) fn declared_retention(&self) -> Declared {
-        let rules = self.retention_rules.iter().map(|rule| (rule.selector(), rule.age));
-        self.retention.clone().into_iter().chain(rules).collect()
+    /// Returns the retention periods that the node stores for the mesh.
+    pub(crate) fn declared_retention(&self) -> NodeRetention {
+        NodeRetention::new(self.retention.clone(), &self.retention_rules)
     }
 }
 

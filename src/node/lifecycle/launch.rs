@@ -32,7 +32,7 @@ use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::membership::hash_ring::HashRing;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::retention::Pruner;
-use meshwork_protocol::store::retention_policy::Declared;
+use meshwork_protocol::store::retention_policy::NodeRetention;
 use meshwork_protocol::store::{Retire, SetLimit};
 use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, watch};
@@ -141,7 +141,7 @@ pub(crate) struct Started {
     pub(crate) lease_term: Duration,
     /// Decides when finished jobs are deleted.
     pub(crate) pruner: Pruner,
-    pub(crate) retention: Declared,
+    pub(crate) retention: NodeRetention,
     /// What users of the handle are told.
     pub(crate) drain_limit: Duration,
     /// Where the reason of its end is told.

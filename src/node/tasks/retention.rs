@@ -17,7 +17,7 @@ use meshwork_actors::store::messages::{AskStore, StoreHandle};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::limits::PRUNE_EVERY;
 use meshwork_protocol::store::retention::{PRUNE_KEY, Pruner, Retention};
-use meshwork_protocol::store::retention_policy::{Declared, Periods, Policy, RetentionStatus};
+use meshwork_protocol::store::retention_policy::{NodeRetention, Periods, Policy, RetentionStatus};
 use meshwork_protocol::store::{Prune, Shrink, StoreError, StoreResult};
 use tokio::sync::watch;
 
@@ -37,7 +37,7 @@ pub(crate) fn pruner(store: &Store) -> Pruner {
 pub(crate) async fn prune(
     pruner: watch::Sender<Pruner>,
     me: NodeId,
-    declared: Declared,
+    declared: NodeRetention,
     store: StoreHandle,
     recipients: RetentionRecipients,
 ) {

@@ -1,6 +1,8 @@
 //! Starts and stops nodes with different settings, and checks the periods that result.
 
 use super::*;
+use crate::store::retention::rules_of;
+use crate::store::retention_rules::RuleScope;
 
 const HOUR: Option<Duration> = Some(Duration::from_secs(3_600));
 const YEAR: Option<Duration> = Some(Duration::from_secs(365 * 86_400));
@@ -9,6 +11,7 @@ const AUDIT: &str = "dead:queue:audit";
 
 fn declare(policy: &mut Policy, node: &str, periods: &[(&str, Option<Duration>)]) {
     let periods = periods.iter().map(|(selector, age)| ((*selector).into(), *age)).collect();
+    let periods = NodeRetention::new(periods, &[]);
     policy.declare(&node.parse().unwrap(), &periods).unwrap();
     let stored = Policy::decode(&policy.encode(&State::default(), 1)).unwrap();
     policy.declare(&node.parse().unwrap(), &periods).unwrap();
@@ -93,4 +96,25 @@ fn the_record_is_bounded_and_never_guessed() {
         assert_eq!(policy.set(&format!("dead:queue:{n}"), None).is_ok(), n < RETENTION_RULES_MAX);
     }
     assert!(Policy::decode(&State { version: 1, record: Some("{}".into()) }).is_err());
+}
+
+#[test]
+fn an_omitted_period_of_a_queue_has_its_default_only_if_none_is_stored() {
+    let default = Retention::new().dead;
+    let mut assigned = Retention::new();
+    assigned.dead = YEAR;
+    for (retention, given) in [
+        (Retention::new().succeeded(HOUR).cancelled(HOUR), None),
+        (Retention::new().dead(default), Some(default)),
+        (assigned, Some(YEAR)),
+    ] {
+        for stored in [None, Some(None), Some(HOUR)] {
+            let mut policy = Policy::default();
+            declare(&mut policy, "a", stored.map(|age| (AUDIT, age)).as_slice());
+            let rules = rules_of(RuleScope::Queue, "audit", retention);
+            let settings = NodeRetention::new(Declared::new(), &rules);
+            policy.declare(&"a".parse().unwrap(), &settings).unwrap();
+            assert_eq!(status(&policy, AUDIT), (given.or(stored).unwrap_or(default), 0));
+        }
+    }
 }
