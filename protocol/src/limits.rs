@@ -540,6 +540,12 @@ pub const AWAITS_MAX: usize = 1 << 17;
 /// late.
 pub const RECENT_OUTCOMES_MAX: usize = 4_096;
 
+/// The maximum size of the cached outcomes. Their number alone would allow 4 GiB.
+pub const RECENT_OUTCOMES_BYTES_MAX: usize = 32 << 20;
+
+/// How long an outcome is cached. It is the shortest retention, after which the id may name another job.
+pub const RECENT_OUTCOMES_KEPT: Duration = Duration::from_secs(60);
+
 /// The maximum number of jobs in one outcome lookup.
 pub const LOOKUP_JOBS_MAX: usize = 512;
 

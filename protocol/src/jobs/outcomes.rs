@@ -16,16 +16,18 @@
 mod early;
 mod lookups;
 mod pace;
+mod recent;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use early::EarlyLookups;
 use lookups::LookupQueue;
 use pace::Pace;
+use recent::Recent;
 
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
-use crate::limits::{AWAITS_MAX, FINISHED_IDS_MAX, OUTCOME_POLL, RECENT_OUTCOMES_MAX, TELL_AFTER};
+use crate::limits::{AWAITS_MAX, FINISHED_IDS_MAX, OUTCOME_POLL, TELL_AFTER};
 use crate::machine::Machine;
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
@@ -133,9 +135,7 @@ pub struct Outcomes {
     node: Option<Node>,
     waiting: HashMap<JobId, Vec<WaiterId>>,
     waiting_count: usize,
-    recent: HashMap<JobId, Recorded>,
-    /// The jobs in `recent`, the oldest first.
-    recent_order: VecDeque<JobId>,
+    recent: Recent,
     pace: Pace,
     to_look_up: LookupQueue,
     early: EarlyLookups,
@@ -176,8 +176,7 @@ impl Outcomes {
             node: None,
             waiting: HashMap::new(),
             waiting_count: 0,
-            recent: HashMap::new(),
-            recent_order: VecDeque::new(),
+            recent: Recent::default(),
             pace: Pace::default(),
             to_look_up: LookupQueue::default(),
             early: EarlyLookups::default(),
@@ -193,7 +192,7 @@ impl Outcomes {
     }
 
     fn wait(&mut self, now: Instant, waiter: WaiterId, job: JobId, is_new: bool) {
-        let answer = if let Some(recorded) = self.recent.get(&job) {
+        let answer = if let Some(recorded) = self.recent.get(job) {
             Answer::Outcome(recorded.clone())
         } else if self.node.is_none() {
             Answer::NoSuchJob(job)
@@ -220,7 +219,7 @@ impl Outcomes {
     }
 
     fn wait_for_own(&mut self, now: Instant, waiter: WaiterId, job: JobId, handler: &'static str) {
-        let is_known = self.recent.contains_key(&job) || self.waiting.contains_key(&job);
+        let is_known = self.recent.get(job).is_some() || self.waiting.contains_key(&job);
         if is_known || self.node.is_none() || self.waiting_count >= AWAITS_MAX {
             return self.wait(now, waiter, job, false);
         }
@@ -254,7 +253,7 @@ impl Outcomes {
         match recorded {
             Recorded::Succeeded(_) => {
                 self.ends_here |= self.waiting.contains_key(&job);
-                self.succeeded(job, recorded);
+                self.succeeded(now, job, recorded);
             }
             // The job may have been retried since, and a caller may be waiting for the new outcome.
             _ => self.may_have_ended([job]),
@@ -281,16 +280,9 @@ impl Outcomes {
         self.effects.extend(tell);
     }
 
-    fn succeeded(&mut self, job: JobId, recorded: Recorded) {
+    fn succeeded(&mut self, now: Instant, job: JobId, recorded: Recorded) {
         self.answer(job, &Answer::Outcome(recorded.clone()));
-        if self.recent.insert(job, recorded).is_none() {
-            self.recent_order.push_back(job);
-            if self.recent_order.len() > RECENT_OUTCOMES_MAX
-                && let Some(oldest) = self.recent_order.pop_front()
-            {
-                self.recent.remove(&oldest);
-            }
-        }
+        self.recent.insert(now, job, recorded);
     }
 
     /// Answers all who wait for `job`.
@@ -313,7 +305,7 @@ impl Outcomes {
         }
     }
 
-    fn looked_up(&mut self, asked: Vec<JobId>, answer: StoreResult<Vec<JobRow>>) {
+    fn looked_up(&mut self, now: Instant, asked: Vec<JobId>, answer: StoreResult<Vec<JobRow>>) {
         self.looking = false;
         let waiting_before = self.waiting_count;
         // Those that a failed look-up asked for are asked for again in their next turn.
@@ -322,7 +314,9 @@ impl Outcomes {
                 rows.into_iter().map(|row| (row.id, row)).collect();
             for job in asked {
                 match rows.remove(&job).map(|row| row.recorded) {
-                    Some(Some(success @ Recorded::Succeeded(_))) => self.succeeded(job, success),
+                    Some(Some(success @ Recorded::Succeeded(_))) => {
+                        self.succeeded(now, job, success)
+                    }
                     Some(Some(other)) => self.answer_earlier(job, &Answer::Outcome(other)),
                     Some(None) => {}
                     None => self.answer_earlier(job, &Answer::NoSuchJob(job)),
@@ -372,7 +366,7 @@ impl Machine for Outcomes {
             Input::EndedElsewhere(jobs) => self.may_have_ended(jobs),
             Input::LookedUp { asked, answer } => {
                 let paced = self.pace.among(&asked);
-                self.looked_up(asked, answer);
+                self.looked_up(now, asked, answer);
                 for job in paced {
                     if self.pace.looked_up(now, job, !self.waiting.contains_key(&job)) {
                         self.early.add(now, job);
@@ -383,6 +377,7 @@ impl Machine for Outcomes {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
+        self.recent.evict(now);
         if self.tell_at.is_some_and(|at| at <= now) {
             self.tell_origins(now);
         }

@@ -3,7 +3,9 @@
 use super::*;
 use crate::job::JobState;
 use crate::jobs::deque::fixtures::{at_ms, id, node};
-use crate::limits::LOOKUP_JOBS_MAX;
+use crate::limits::{
+    LOOKUP_JOBS_MAX, RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTCOMES_MAX,
+};
 use crate::store::StoreError;
 
 /// The outcomes at node `me`, from 0 on.
@@ -305,4 +307,20 @@ fn new_jobs_are_looked_up_later_while_awaited_jobs_end_here() {
     assert_eq!(effects(&mut outcomes), [look_up(&[2]), outcome(2)]);
     outcomes.handle(at_ms(202), new(3));
     assert_eq!(outcomes.poll_timeout(), Some(at_ms(225)));
+}
+
+#[test]
+fn cached_outcomes_are_bounded_by_age_and_size() {
+    let expiry = at_ms(0) + RECENT_OUTCOMES_KEPT;
+    for (bytes, now) in [(1, expiry), (RECENT_OUTCOMES_BYTES_MAX, at_ms(2))] {
+        let mut outcomes = outcomes();
+        let recorded = Recorded::Succeeded("1".repeat(bytes).into());
+        outcomes.handle(at_ms(0), Input::Ended { job: id(0), origin: node("me"), recorded });
+        outcomes.handle(at_ms(1), ended(1, "me"));
+        outcomes.handle_timeout(now);
+        effects(&mut outcomes);
+        outcomes.handle(now, wait(1, 0));
+        outcomes.handle(now, wait(2, 1));
+        assert_eq!(effects(&mut outcomes), [look_up(&[0]), outcome(2)]);
+    }
 }

@@ -1,0 +1,46 @@
+//! Keeps the latest successful outcomes, bounded by number, size and age.
+
+use std::collections::{HashMap, VecDeque};
+
+use crate::id::JobId;
+use crate::job::Recorded;
+use crate::limits::{RECENT_OUTCOMES_BYTES_MAX, RECENT_OUTCOMES_KEPT, RECENT_OUTCOMES_MAX};
+use crate::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Recent {
+    by_job: HashMap<JobId, Recorded>,
+    /// The jobs and when they expire, oldest first.
+    order: VecDeque<(JobId, Instant)>,
+    bytes: usize,
+}
+
+impl Recent {
+    pub(super) fn get(&self, job: JobId) -> Option<&Recorded> {
+        self.by_job.get(&job)
+    }
+
+    pub(super) fn insert(&mut self, now: Instant, job: JobId, recorded: Recorded) {
+        self.bytes += bytes(&recorded);
+        match self.by_job.insert(job, recorded) {
+            Some(replaced) => self.bytes -= bytes(&replaced),
+            None => self.order.push_back((job, now + RECENT_OUTCOMES_KEPT)),
+        }
+        self.evict(now);
+    }
+
+    pub(super) fn evict(&mut self, now: Instant) {
+        while let Some(&(job, until)) = self.order.front()
+            && (until <= now
+                || self.order.len() > RECENT_OUTCOMES_MAX
+                || self.bytes > RECENT_OUTCOMES_BYTES_MAX)
+        {
+            self.order.pop_front();
+            self.bytes -= self.by_job.remove(&job).as_ref().map_or(0, bytes);
+        }
+    }
+}
+
+fn bytes(recorded: &Recorded) -> usize {
+    if let Recorded::Succeeded(result) = recorded { result.len() } else { 0 }
+}
