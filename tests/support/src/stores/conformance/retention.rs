@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use meshwork_actors::admin::{Pruned, Pruning};
 use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::limits::{DECLARATION_KEPT, DEPARTED_KEPT, PRUNE_MAX};
+use meshwork_protocol::store::retention_policy::NodeRetention;
 use meshwork_protocol::store::*;
 
 use super::fixtures::*;
@@ -17,7 +18,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub(super) async fn concurrent_declarations_all_count_until_their_nodes_have_left(t: Subject) {
     let [_, b, _] = register(&t.store, ["a", "b", "c"]).await;
     let declare = async |(name, age): (&str, Option<Duration>)| {
-        t.admin().declare_retention(&node(name), &[("dead".into(), age)].into()).await
+        let settings = NodeRetention::new([("dead".into(), age)].into(), &[]);
+        t.admin().declare_retention(&node(name), &settings).await
     };
     try_join_all([("a", Some(HOUR)), ("b", None), ("c", Some(2 * HOUR))].map(&declare))
         .await
