@@ -16,7 +16,9 @@ use meshwork_protocol::flow::cache::{FlowCache, KnownFlow};
 use meshwork_protocol::flow::polls::Polls;
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Permit};
-use meshwork_protocol::store::limits::{FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX};
+use meshwork_protocol::store::limits::{
+    CACHED_MS_PER_STEP, FIRST_POLL_DELAY, FLOW_CACHE_BYTES_MAX,
+};
 use meshwork_protocol::store::mailbox::Source;
 use meshwork_protocol::store::resume::{FlowChanges, ResumeFlow};
 use meshwork_protocol::store::{Cancel, Lookup, SaveStep, Saved, StepRecord, StoreResult};
@@ -229,6 +231,16 @@ fn the_cache_is_bounded_and_serves_only_later_attempts_of_the_same_job() {
     let jobs =
         [job(spec(1), 3), job(spec(2), 3), job(spec(3), 2), job(namesake, 3), job(spec(5), 9)];
     assert_eq!(jobs.map(|job| cache.take(&job).flow.steps.len()), [10, 0, 0, 0, 10]);
+
+    for (n, steps, now_ms) in [(1, 11, 0), (2, 10, 0), (3, 10, 1), (4, 1, 10 * CACHED_MS_PER_STEP)]
+    {
+        let mut changes = FlowChanges { now_ms, ..FlowChanges::default() };
+        changes.flow.steps = vec![StepRecord::new("step".into(), 1, 0, None, None); steps];
+        known.update(FencingToken(2), changes);
+        cache.keep(&job(spec(n), 2), &known);
+    }
+    let kept = [1, 2, 3].map(|n| cache.take(&job(spec(n), 3)).flow.steps.len());
+    assert_eq!(kept, [11, 0, 10], "short flows expire first");
 }
 
 #[test]

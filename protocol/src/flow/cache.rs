@@ -11,7 +11,7 @@ use super::notes::may_forget;
 use crate::id::{FencingToken, JobId};
 use crate::job::ClaimedJob;
 use crate::store::StepRecord;
-use crate::store::limits::{CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
+use crate::store::limits::{CACHED_MS_PER_STEP, CACHED_STEPS_MIN, FLOW_CACHE_BYTES_MAX};
 use crate::store::resume::{FlowChanges, ResumeFlow};
 use crate::store::runs::StoredFlow;
 
@@ -68,6 +68,10 @@ impl KnownFlow {
         true
     }
 
+    fn expires_ms(&self) -> u64 {
+        self.now_ms.saturating_add(self.flow.steps.len() as u64 * CACHED_MS_PER_STEP)
+    }
+
     fn bytes(&self) -> usize {
         let bytes = |step: &StepRecord| {
             let sources: usize = step.awaits.iter().map(String::len).sum();
@@ -86,10 +90,13 @@ struct Entry {
 }
 
 /// The flows that a node keeps. Beyond [`FLOW_CACHE_BYTES_MAX`], it drops the least recently used.
+///
+/// A flow may finish on any node, so entries also expire.
 #[derive(Debug, Default)]
 pub struct FlowCache {
     entries: BTreeMap<JobId, Entry>,
     by_turn: BTreeMap<u64, JobId>,
+    by_expiry: BTreeSet<(u64, JobId)>,
     bytes: usize,
 }
 
@@ -104,11 +111,17 @@ impl FlowCache {
     /// Keeps what this attempt has read.
     pub fn keep(&mut self, job: &ClaimedJob, known: &KnownFlow) {
         self.remove(job.spec.id);
+        while let Some(&(expires_ms, unused)) = self.by_expiry.first()
+            && expires_ms <= known.now_ms
+        {
+            self.remove(unused);
+        }
         if known.flow.steps.len() < CACHED_STEPS_MIN {
             return;
         }
         let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
         self.by_turn.insert(turn, job.spec.id);
+        self.by_expiry.insert((known.expires_ms(), job.spec.id));
         let entry = Entry { known: known.clone(), enqueued_ms: job.spec.enqueued_ms, turn };
         self.entries.insert(job.spec.id, entry);
         self.bytes += known.bytes();
@@ -122,6 +135,7 @@ impl FlowCache {
     fn remove(&mut self, job: JobId) -> Option<Entry> {
         let entry = self.entries.remove(&job)?;
         self.by_turn.remove(&entry.turn);
+        self.by_expiry.remove(&(entry.known.expires_ms(), job));
         self.bytes -= entry.known.bytes();
         Some(entry)
     }

@@ -142,6 +142,10 @@ pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
 /// A node keeps no flow with fewer steps. Reading those costs little, and they would displace long ones.
 pub const CACHED_STEPS_MIN: usize = 8;
 
+/// How long a node keeps an unused flow, for each of its steps. Reading expired flows again therefore costs
+/// at most two steps per flow and minute, however long they are.
+pub const CACHED_MS_PER_STEP: u64 = 30_000;
+
 /// The maximum number of flows that wait in a node's memory, for each of its slots.
 pub const RESIDENTS_PER_SLOT: usize = 8;
 
