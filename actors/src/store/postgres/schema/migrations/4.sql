@@ -98,6 +98,13 @@ SELECT j.id, s.due_ms, s.due_by & {CLOCK_BIT}, j.tenant, j.key FROM meshwork.job
 CROSS JOIN LATERAL (SELECT s.due_ms, s.due_by FROM meshwork.job_states s WHERE s.id = j.id AND s.state <> {SUCCEEDED} OFFSET 0) s
 WHERE j.seq > current_setting('meshwork.indexed_seq')::bigint AND j.origin = '{TIMER}' AND j.key IS NOT NULL ON CONFLICT DO NOTHING;
 
+-- Large states, such as the charts, leave dead rows in the TOAST table with every write, so vacuums begin early. Most
+-- rows are idle, so pages reserve no space: a busy row that moves leaves room for its neighbours' updates.
+ALTER TABLE meshwork.states SET (
+    fillfactor = 100, autovacuum_vacuum_threshold = 5, autovacuum_vacuum_scale_factor = 0.05,
+    toast.autovacuum_vacuum_threshold = 10, toast.autovacuum_vacuum_scale_factor = 0.05
+);
+
 -- Every turn writes its whole state, and the default compression of a large one takes longer than the rest of the turn.
 DO $$ BEGIN
     IF EXISTS (SELECT FROM pg_settings WHERE name = 'default_toast_compression' AND 'lz4' = ANY (enumvals)) THEN
