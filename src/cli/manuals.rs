@@ -9,6 +9,12 @@ use crate::cli::args::{Cli, CompletionsArgs, ManArgs, RunbookArgs};
 use crate::cli::{output, text};
 
 const RUNBOOK: &str = include_str!("../../docs/RUNBOOK.md");
+/// The pages that hold the entries. `RUNBOOK` only links to them.
+const TOPICS: [&str; 3] = [
+    include_str!("../../docs/runbook/jobs.md"),
+    include_str!("../../docs/runbook/stores.md"),
+    include_str!("../../docs/runbook/nodes.md"),
+];
 
 pub(crate) fn completions(args: &CompletionsArgs) -> ExitCode {
     let mut script = Vec::new();
@@ -23,20 +29,41 @@ pub(crate) fn man(ManArgs { folder }: &ManArgs) -> ExitCode {
 }
 
 pub(crate) fn runbook(args: &RunbookArgs) -> ExitCode {
-    let told = args.entry.as_deref().map_or(Ok(RUNBOOK), entry);
+    let whole = RUNBOOK.split("\n### ").take(1).chain(entries()).collect::<Vec<_>>().join("\n### ");
+    let told = match &args.entry {
+        Some(link) => entry(link),
+        None => Ok(whole.as_str()),
+    };
     output::exit_code(told.and_then(|told| text::print(told.as_bytes())).map(drop))
+}
+
+fn entries() -> impl Iterator<Item = &'static str> {
+    TOPICS.into_iter().flat_map(|page| page.split("\n## ").skip(1))
 }
 
 /// By its name, or by the link that a log has.
 fn entry(link: &str) -> Result<&'static str, String> {
     let name_of =
         |entry: &str| entry.lines().next().unwrap_or_default().to_lowercase().replace(' ', "-");
-    let (entries, name) =
-        (RUNBOOK.split("\n### ").skip(1), link.rsplit('#').next().unwrap_or(link));
-    entries.clone().find(|entry| name_of(entry) == name).ok_or_else(|| {
+    let name = link.rsplit('#').next().unwrap_or(link);
+    entries().find(|entry| name_of(entry) == name).ok_or_else(|| {
         format!(
             "ENTRY: the runbook has no entry {name:?}; available entries: {}",
-            entries.map(name_of).collect::<Vec<_>>().join(", ")
+            entries().map(name_of).collect::<Vec<_>>().join(", ")
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runbook_lists_exactly_the_entries_of_its_topics() {
+        let mut listed: Vec<_> = RUNBOOK.lines().filter_map(|it| it.strip_prefix("### ")).collect();
+        let mut written: Vec<_> = entries().filter_map(|it| it.lines().next()).collect();
+        listed.sort_unstable();
+        written.sort_unstable();
+        assert_eq!(listed, written);
+    }
 }
