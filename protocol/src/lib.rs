@@ -46,6 +46,7 @@ pub mod passes;
 pub mod peers;
 pub mod progress;
 pub mod queue;
+pub mod redaction;
 pub mod released;
 pub mod report;
 pub mod router;

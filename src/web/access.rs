@@ -15,6 +15,7 @@ use actix_web::http::uri::Authority;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::transport::entropy::random;
+use meshwork_protocol::redaction::{REDACTED, Redaction};
 use meshwork_protocol::transport::rates::Rates;
 use serde_json::Value;
 use subtle::ConstantTimeEq;
@@ -22,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::node::read_secret;
 use crate::web::audit;
-use crate::web::redaction::{JobPart, REDACTED, Redaction, hide_fields, hide_mentions};
+use crate::web::redaction::JobPart;
 use crate::web::refusal::Refusal;
 use crate::web::user::{Caller, Role, User};
 
@@ -244,8 +245,11 @@ impl Access {
     /// rules are applied in order. Stored jobs are not changed.
     ///
     /// With any rule, searching by arguments is refused, because a search would reveal hidden values.
-    /// The details of an error for undecodable arguments or step results are hidden too. Other error
+    /// The details of decoding errors and panics are hidden too, as is a command's stderr. Other error
     /// messages, progress notes and keys are not redacted.
+    ///
+    /// A child's result among the steps of its parent is first passed as the child's
+    /// [`Result`](JobPart::Result). It is hidden if the child's handler is not known.
     ///
     /// # Examples
     ///
@@ -263,7 +267,7 @@ impl Access {
         mut self,
         rule: impl Fn(&str, JobPart, &mut Value) + Send + Sync + 'static,
     ) -> Self {
-        self.redaction.0.0.push(Box::new(rule));
+        self.redaction.0.add(move |owner, part, value| rule(owner, JobPart::of(part), value));
         self
     }
 
@@ -276,15 +280,9 @@ impl Access {
     /// let access = meshwork::web::Access::local().redact_fields(["password", "card_number"]);
     /// ```
     #[must_use]
-    pub fn redact_fields(self, names: impl IntoIterator<Item: AsRef<str>>) -> Self {
-        let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_lowercase()).collect();
-        if names.is_empty() {
-            return self;
-        }
-        self.redact(move |_, part, value| match part {
-            JobPart::Log => hide_mentions(&names, value),
-            _ => hide_fields(&names, value),
-        })
+    pub fn redact_fields(mut self, names: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        self.redaction.0.add_fields(names);
+        self
     }
 
     /// [Redacts](Self::redact) all arguments, results and step results. Each becomes `"[redacted]"`, also

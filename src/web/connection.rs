@@ -3,19 +3,19 @@
 use std::any::Any;
 use std::cell::Cell;
 use std::io::ErrorKind;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::sleep;
-use actix_web::HttpRequest;
 use actix_web::body::MessageBody;
 use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
+use actix_web::{HttpMessage, HttpRequest};
 use rustix::fd::AsFd;
 use rustix::net::Shutdown;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::web::refusal::Refusal;
 
@@ -29,6 +29,8 @@ const HEAD_TOO_SLOW: &[u8] =
 pub(super) const BODY_LIMIT: Duration = Duration::from_secs(10);
 /// The most requests to the API that may wait for the store or for a body.
 pub(super) const REQUESTS_MAX: usize = 128;
+/// The most of those requests that only read, so that readers cannot lock out producers and operators.
+const READS_MAX: usize = 96;
 /// How often a waiting request checks that its client is still connected.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
@@ -150,7 +152,49 @@ pub(super) async fn answer_once(
     next.call(request).await
 }
 
-/// Refuses requests to the API beyond [`REQUESTS_MAX`].
+/// The places of the requests to the API that are in progress.
+pub(super) struct Places {
+    requests: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
+}
+
+impl Places {
+    pub(super) fn new() -> Self {
+        Self {
+            requests: Semaphore::new(REQUESTS_MAX).into(),
+            reads: Semaphore::new(READS_MAX).into(),
+        }
+    }
+
+    fn take(&self, is_read: bool) -> Result<Place, Refusal> {
+        let take = |places: &Arc<Semaphore>, max: usize, what: &str| {
+            places.clone().try_acquire_owned().map_err(|_| {
+                Refusal::unavailable(format!(
+                    "{max} {what} are in progress, which is this node's limit; nothing was done; retry later"
+                ))
+            })
+        };
+        Ok(Place {
+            _read: is_read.then(|| take(&self.reads, READS_MAX, "reading requests")).transpose()?,
+            _request: take(&self.requests, REQUESTS_MAX, "requests")?,
+        })
+    }
+}
+
+/// A place among the [`Places`], which is freed when it is dropped.
+pub(super) struct Place {
+    _read: Option<OwnedSemaphorePermit>,
+    _request: OwnedSemaphorePermit,
+}
+
+impl Place {
+    /// Returns the place of a request to the standalone server, for a response that outlasts its handler.
+    pub(super) fn of(request: &HttpRequest) -> Option<Rc<Self>> {
+        request.extensions().get::<Weak<Self>>().and_then(Weak::upgrade)
+    }
+}
+
+/// Refuses requests to the API beyond [`REQUESTS_MAX`] or [`READS_MAX`].
 ///
 /// While the store hangs, they would take every connection, and the node would fail its liveness probe.
 /// The routes that show such an outage never wait long, and are exempt.
@@ -160,11 +204,25 @@ pub(super) async fn leave_room(
 ) -> actix_web::Result<ServiceResponse<impl MessageBody>> {
     let route = request.path().strip_prefix("/api/v1/");
     let may_wait = route.is_some_and(|route| !matches!(route, "session" | "overview"));
-    let places = request.app_data::<Arc<Semaphore>>().filter(|_| may_wait).cloned();
-    let _place = places.map(Semaphore::try_acquire_owned).transpose().map_err(|_| {
-        Refusal::unavailable(format!(
-            "{REQUESTS_MAX} requests are in progress, which is this node's limit; nothing was done; retry later"
-        ))
-    })?;
+    let places = request.app_data::<Places>().filter(|_| may_wait);
+    let place = places.map(|it| it.take(request.method().is_safe())).transpose()?.map(Rc::new);
+    if let Some(place) = &place {
+        request.extensions_mut().insert(Rc::downgrade(place));
+    }
     next.call(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_leave_places_for_changes() {
+        let places = Places::new();
+        let fill = |is_read| std::iter::from_fn(|| places.take(is_read).ok()).collect::<Vec<_>>();
+        let taken = [true, false].map(fill);
+        assert_eq!(taken.each_ref().map(Vec::len), [READS_MAX, REQUESTS_MAX - READS_MAX]);
+        drop(taken);
+        assert_eq!(fill(false).len(), REQUESTS_MAX);
+    }
 }

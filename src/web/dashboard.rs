@@ -11,6 +11,7 @@ use meshwork_actors::admin::Admin;
 use meshwork_actors::store::rollups;
 use meshwork_protocol::history::{History, MarkKind, Period, Selection};
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::redaction::{Redact, Redacted};
 use meshwork_protocol::store::{BulkAction, StoreResult};
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
@@ -25,7 +26,7 @@ use crate::web::source::{OfNode, Source};
 
 /// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
 const HEALTH_KEPT: Duration = Duration::from_millis(100);
-/// The most requests that wait for a job's outcome. Each holds a connection for up to a minute.
+/// The most requests of each [kind](Waiting) that wait for a job's outcome. Each holds a connection.
 const WAITERS_MAX: usize = 64;
 /// The most searches and bulk actions of the API that run or wait for their turn: three for each of ten
 /// pages.
@@ -53,6 +54,15 @@ const SEARCHERS_MAX: usize = 32;
 #[derive(Clone)]
 pub struct Dashboard(pub(super) Arc<Shared>);
 
+/// Who waits for an outcome. Each kind has its own places, so that readers cannot lock out producers.
+#[derive(Clone, Copy)]
+pub(super) enum Waiting {
+    /// Follows or awaits an existing job.
+    Reader,
+    /// Awaits the job that the same request enqueues.
+    Producer,
+}
+
 pub(super) struct Shared {
     pub(super) source: Arc<dyn Source>,
     pub(super) access: Access,
@@ -69,13 +79,19 @@ pub(super) struct Shared {
     charts: Ration,
     /// Held by the one bulk action that runs. A bulk action paces itself.
     pub(super) bulk: Mutex<()>,
-    waiters: Arc<Semaphore>,
+    waiting_readers: Arc<Semaphore>,
+    waiting_producers: Arc<Semaphore>,
     searchers: Semaphore,
 }
 
 impl Shared {
     pub(super) fn admin(&self) -> Admin<'_> {
         admin(&*self.source)
+    }
+
+    /// Hides the users' data in `record`, so that it can be sent.
+    pub(super) fn redact<T: Redact>(&self, record: T) -> Redacted<T> {
+        self.access.redaction().apply(record)
     }
 
     /// Applies `action` to `jobs`, and returns those that it has changed.
@@ -139,10 +155,14 @@ impl Shared {
         self.scans.run(None, async move { Ok(read(admin(&*source)).await?) }).await
     }
 
-    pub(super) fn admit_waiter(&self) -> Result<OwnedSemaphorePermit, Refusal> {
-        self.waiters.clone().try_acquire_owned().map_err(|_| {
+    pub(super) fn admit_waiter(&self, kind: Waiting) -> Result<OwnedSemaphorePermit, Refusal> {
+        let (places, who) = match kind {
+            Waiting::Reader => (&self.waiting_readers, "streams and reading requests"),
+            Waiting::Producer => (&self.waiting_producers, "enqueueing requests"),
+        };
+        places.clone().try_acquire_owned().map_err(|_| {
             let reason = format!(
-                "{WAITERS_MAX} requests are waiting for outcomes, which is this node's limit; \
+                "{WAITERS_MAX} {who} are waiting for outcomes, which is this node's limit; \
                  nothing was done; retry, or leave out wait_s"
             );
             Refusal::unavailable(reason).of_field("wait_s")
@@ -234,7 +254,8 @@ impl Dashboard {
             lookups: Ration::default(),
             charts: Ration::default(),
             bulk: Mutex::default(),
-            waiters: Semaphore::new(WAITERS_MAX).into(),
+            waiting_readers: Semaphore::new(WAITERS_MAX).into(),
+            waiting_producers: Semaphore::new(WAITERS_MAX).into(),
             searchers: Semaphore::new(SEARCHERS_MAX),
         })))
     }

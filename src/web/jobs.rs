@@ -4,13 +4,15 @@ use std::str::FromStr;
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Json, Path, Query};
-use meshwork_actors::admin::{Inspection, Retried, Retry};
+use meshwork_actors::admin::{Inspection, Listed, Retried, Retry};
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_protocol::classify;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::limits::{LIST_MAX, LISTED_PREREQUISITES_MAX};
 use meshwork_protocol::store::{BulkAction, Counts, JobFilter, JobPage, ListJobs, ListPlace};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::web::dashboard::{Operator, Shared, Viewer};
@@ -55,18 +57,21 @@ fn parsed<T: FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<
     text.parse().map_err(|error| Refusal::bad(what, error))
 }
 
+#[derive(Serialize)]
+pub(super) struct Listing {
+    jobs: Vec<Listed>,
+    next: Option<ListPlace>,
+}
+
+classify! { Listing: public(next), jobs => nested() }
+
 pub(super) async fn list(
     Viewer(page): Viewer,
     Query(jobs): Query<Selection>,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Redacted<Listing>>, Refusal> {
     let jobs = jobs.request(LISTED)?;
-    let (mut jobs, next) = page.scan_all(async |admin| admin.list_annotated(jobs).await).await?;
-    let redaction = page.access.redaction();
-    for job in &mut jobs {
-        redaction.apply_to_errors(&mut job.summary.error);
-        redaction.apply_to_options(job.summary.handler.as_str(), &mut job.options);
-    }
-    Ok(Json(json!({ "jobs": jobs, "next": next })))
+    let (jobs, next) = page.scan_all(async |admin| admin.list_annotated(jobs).await).await?;
+    Ok(Json(page.redact(Listing { jobs, next })))
 }
 
 pub(super) async fn counts(Viewer(page): Viewer) -> Result<Json<Counts>, Refusal> {
@@ -80,14 +85,12 @@ pub(super) fn not_found(job: JobId) -> Refusal {
 pub(super) async fn read(
     Viewer(page): Viewer,
     id: Path<String>,
-) -> Result<Json<Inspection>, Refusal> {
+) -> Result<Json<Redacted<Inspection>>, Refusal> {
     let job = parsed("job", &id)?;
     let found = page
         .look_up(async move |admin| Ok(admin.inspect(job, LISTED_PREREQUISITES_MAX).await?))
         .await?;
-    let mut found = found.ok_or_else(|| not_found(job))?;
-    page.access.redaction().apply_to_job(&mut found);
-    Ok(Json(found))
+    Ok(Json(page.redact(found.ok_or_else(|| not_found(job))?)))
 }
 
 pub(super) async fn retry(Operator(page): Operator, id: Path<String>) -> Done {

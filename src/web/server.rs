@@ -5,7 +5,6 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
@@ -14,10 +13,9 @@ use actix_web::middleware::from_fn;
 use actix_web::{App, HttpServer};
 use meshwork_actors::platform::network::limit_stalls;
 use rustix::net::sockopt;
-use tokio::sync::Semaphore;
 
 use crate::web::access::{Access, WebError};
-use crate::web::connection::{REQUESTS_MAX, answer_once, leave_room, stop_reading_soon};
+use crate::web::connection::{Places, REQUESTS_MAX, answer_once, leave_room, stop_reading_soon};
 use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
@@ -107,7 +105,7 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
     let (address, page) = (listener.local_addr()?, dashboard.clone());
     let app = move || {
         App::new()
-            .app_data(Arc::new(Semaphore::new(REQUESTS_MAX)))
+            .app_data(Places::new())
             .wrap(from_fn(leave_room))
             .wrap(from_fn(answer_once))
             .service(scope("", &page))

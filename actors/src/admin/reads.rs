@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::ops::Not;
 
+use meshwork_protocol::classify;
 use meshwork_protocol::flow::notes::listed;
 use meshwork_protocol::id::{JobId, QueueName};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::options::EnqueueOptions;
+use meshwork_protocol::redaction::ChildHandlers;
 use meshwork_protocol::store::attempts::{AttemptRecord, ReadAttempts};
 use meshwork_protocol::store::limits::{
     LIST_MAX, LISTED_PREREQUISITES_MAX, PREREQUISITES_PAGE_MAX,
@@ -44,6 +46,17 @@ pub struct Inspection {
     pub mailbox: Vec<MailRecord>,
     /// The last failed attempts, and the current or final one.
     pub started_attempts: Vec<AttemptRecord>,
+    /// The handlers of the children in `mailbox`, by which their outcomes in `steps` are redacted.
+    #[serde(skip)]
+    pub child_handlers: ChildHandlers,
+}
+
+classify! { Inspection:
+    public(halted, mailbox, child_handlers),
+    job => nested(),
+    waits_for => nested(),
+    steps => steps(job.summary.handler.as_str(), child_handlers),
+    started_attempts => attempts(job.summary.handler.as_str()),
 }
 
 /// A job in a listing.
@@ -64,6 +77,13 @@ pub struct Listed {
     /// The reasons why the job cannot start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<Wait>,
+}
+
+classify! { Listed:
+    public(status, halted, queue),
+    summary => nested(),
+    waits_for => nested(),
+    options => options(summary.handler.as_str()),
 }
 
 /// Returns whether a job is halted, and if so removes the due time that stands for that.
@@ -119,9 +139,25 @@ impl Admin<'_> {
             job,
             waits_for: waits_for.unwrap_or_default(),
             steps: listed(&steps),
+            child_handlers: self.child_handlers(&mailbox).await?,
             mailbox,
             started_attempts: self.attempts(id).await?,
         }))
+    }
+
+    async fn child_handlers(self, mailbox: &[MailRecord]) -> StoreResult<ChildHandlers> {
+        let children = mailbox.iter().filter(|it| it.source.0.starts_with("children "));
+        let sources: HashMap<_, _> =
+            children.filter_map(|it| Some((it.id.parse::<JobId>().ok()?, &it.source))).collect();
+        let mut handlers = ChildHandlers::new();
+        if !sources.is_empty() {
+            for child in self.describe(Describe::Jobs(sources.keys().copied().collect())).await? {
+                if let Some(&source) = sources.get(&child.id) {
+                    handlers.entry(source.clone()).or_default().push(child.handler);
+                }
+            }
+        }
+        Ok(handlers)
     }
 
     /// Reads the last failed attempts of a job, and its current or final one.

@@ -150,7 +150,7 @@ fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) ->
 
 /// All of a job, a line each; then the first jobs that it waits for, or has.
 pub(super) fn record(
-    Inspection { job, halted, waits_for, steps, mailbox, started_attempts }: &Inspection,
+    Inspection { job, halted, waits_for, steps, mailbox, started_attempts, .. }: &Inspection,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {

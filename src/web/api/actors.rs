@@ -1,10 +1,12 @@
 //! The routes of durable actors and singletons.
 
 use actix_web::http::StatusCode;
+use meshwork_protocol::classify;
 use meshwork_protocol::durable::address;
 use meshwork_protocol::durable::roster::limits::PAGE_MAX;
 use meshwork_protocol::durable::roster::{ActorDetails, ActorError, ActorQuery, ActorVersion};
 use meshwork_protocol::id::Tenant;
+use meshwork_protocol::redaction::{REDACTED, Redacted};
 use meshwork_protocol::store::mesh_limits::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,9 +14,8 @@ use serde_json::value::RawValue;
 
 use super::call::{Call, Reply, ok};
 use super::fields::Fields;
-use super::search::{LISTED_DEFAULT, redact};
+use super::search::LISTED_DEFAULT;
 use crate::web::audit;
-use crate::web::redaction::{JobPart, REDACTED};
 use crate::web::refusal::Refusal;
 
 pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
@@ -24,11 +25,8 @@ pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
     let max = query.number("limit", 1..=PAGE_MAX)?.unwrap_or(LISTED_DEFAULT);
     let cursor = query.text("cursor")?;
     let _admitted = page.admit_searcher()?;
-    let mut found = page.scan(async move |admin| admin.actors(&filter, cursor, max).await).await?;
-    for message in found.actors.iter_mut().filter_map(|it| it.first_message.as_mut()) {
-        redact(message, page.access.redaction());
-    }
-    ok(found)
+    let found = page.scan(async move |admin| admin.actors(&filter, cursor, max).await).await?;
+    ok(page.redact(found))
 }
 
 /// Returns the tenant and the address of the actor that a request names.
@@ -53,18 +51,12 @@ pub(super) async fn read(call: Call) -> Reply {
         actor: Option<ActorDetails>,
     }
 
-    let ((tenant, address), redaction) = (target(&call)?, call.page.access.redaction());
-    let mut actor =
+    classify! { Body: public(), actor => nested() }
+
+    let (tenant, address) = target(&call)?;
+    let actor =
         call.page.look_up(async move |admin| Ok(admin.actor(&tenant, &address).await?)).await?;
-    if let Some(ActorDetails { summary, state, .. }) = &mut actor {
-        let mut json = state.get().into();
-        redaction.apply(&summary.name, JobPart::ActorState, &mut json);
-        *state = RawValue::from_string((*json).into()).unwrap_or_default();
-        if let Some(message) = &mut summary.first_message {
-            redact(message, redaction);
-        }
-    }
-    ok(Body { actor })
+    ok(call.page.redact(Body { actor }))
 }
 
 fn version(fields: &Fields) -> Result<ActorVersion, Refusal> {
@@ -114,7 +106,7 @@ pub(super) async fn replace(call: Call) -> Reply {
     let version = replaced.map_err(refusal)?;
     let done = format!("the state of actor {address:?} was replaced");
     call.page.mark(done.clone());
-    ok(json!({ "done": done, "version": version }))
+    ok(Redacted::public(json!({ "done": done, "version": version })))
 }
 
 pub(super) async fn delete(call: Call) -> Reply {
@@ -124,11 +116,8 @@ pub(super) async fn delete(call: Call) -> Reply {
 }
 
 pub(super) async fn singletons(Call { page, .. }: Call) -> Reply {
-    let mut singletons = page.look_up(async |admin| Ok(admin.singletons().await?)).await?;
-    page.access
-        .redaction()
-        .apply_to_errors(singletons.iter_mut().filter_map(|it| it.error.as_mut()));
-    ok(json!({ "singletons": singletons }))
+    let singletons = page.look_up(async |admin| Ok(admin.singletons().await?)).await?;
+    ok(page.redact(singletons).view(|all| json!({ "singletons": all })))
 }
 
 pub(super) async fn resume_singleton(call: Call) -> Reply {

@@ -4,19 +4,22 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use actix_web::HttpRequest;
+use actix_web::http::StatusCode;
 use actix_web::web::Bytes;
-use actix_web::{HttpRequest, HttpResponse};
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::mesh_limits::excerpt;
 use serde::Serialize;
 use serde_json::json;
 
 use super::fields::Fields;
+use super::response::Response;
 use crate::web::dashboard::Shared;
 use crate::web::refusal::Refusal;
 use crate::web::user::Caller;
 
-pub(super) type Reply = Result<HttpResponse, Refusal>;
+pub(super) type Reply = Result<Response, Refusal>;
 
 pub(super) struct Call {
     pub(super) page: Arc<Shared>,
@@ -52,10 +55,10 @@ impl Call {
             self.page.mark(done.to_string());
         }
         let note = if has_changed { "" } else { " (no change)" };
-        ok(json!({ "done": format!("{done}{note}"), "changed": has_changed }))
+        ok(Redacted::public(json!({ "done": format!("{done}{note}"), "changed": has_changed })))
     }
 }
 
-pub(super) fn ok(body: impl Serialize) -> Reply {
-    Ok(HttpResponse::Ok().json(body))
+pub(super) fn ok(body: Redacted<impl Serialize>) -> Reply {
+    Ok(Response::json(StatusCode::OK, body))
 }

@@ -2,6 +2,7 @@
 
 use meshwork_actors::admin::{Admin, RewindError};
 use meshwork_protocol::id::JobId;
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::limits::LIST_MAX;
 use meshwork_protocol::store::{BulkAction, BulkProgress, StoreResult};
 use serde_json::json;
@@ -17,11 +18,11 @@ pub(super) const ACTIONS: [BulkAction; 4] =
     [BulkAction::Retry, BulkAction::Cancel, BulkAction::RunNow, BulkAction::Delete];
 
 pub(super) async fn retry(call: Call) -> Reply {
-    ok(jobs::change(&call.page, BulkAction::Retry, call.job()?).await?.0)
+    ok(Redacted::public(jobs::change(&call.page, BulkAction::Retry, call.job()?).await?.0))
 }
 
 pub(super) async fn retry_dependants(call: Call) -> Reply {
-    ok(jobs::retry_dependants_of(&call.page, call.job()?).await?.0)
+    ok(Redacted::public(jobs::retry_dependants_of(&call.page, call.job()?).await?.0))
 }
 
 pub(super) async fn rewind(call: Call) -> Reply {
@@ -36,7 +37,7 @@ pub(super) async fn rewind(call: Call) -> Reply {
     })?;
     call.page.changed();
     call.page.mark(BulkAction::Retry.mark(&[job]));
-    ok(json!({ "done": "the flow was rewound" }))
+    ok(Redacted::public(json!({ "done": "the flow was rewound" })))
 }
 
 /// Performs one step of a bulk action, which is a rewind if it has `from`.
@@ -57,16 +58,16 @@ async fn apply(
 }
 
 pub(super) async fn cancel(call: Call) -> Reply {
-    ok(jobs::change(&call.page, BulkAction::Cancel, call.job()?).await?.0)
+    ok(Redacted::public(jobs::change(&call.page, BulkAction::Cancel, call.job()?).await?.0))
 }
 
 pub(super) async fn run_now(call: Call) -> Reply {
-    ok(jobs::change(&call.page, BulkAction::RunNow, call.job()?).await?.0)
+    ok(Redacted::public(jobs::change(&call.page, BulkAction::RunNow, call.job()?).await?.0))
 }
 
 pub(super) async fn delete(call: Call) -> Reply {
     call.page.node("delete jobs")?;
-    ok(jobs::change(&call.page, BulkAction::Delete, call.job()?).await?.0)
+    ok(Redacted::public(jobs::change(&call.page, BulkAction::Delete, call.job()?).await?.0))
 }
 
 pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
@@ -106,5 +107,5 @@ pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
     if progress.next.is_none() {
         page.changed();
     }
-    ok(progress)
+    ok(Redacted::public(progress))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_actors::admin::LimitError;
 use meshwork_protocol::id::{NodeId, QueueName};
 use meshwork_protocol::limits::{LIMIT_COUNT_MAX, LIMIT_PERIOD_MAX};
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitScope, LimitTarget};
 use serde_json::json;
 
@@ -37,7 +38,9 @@ async fn set_paused(call: Call, is_paused: bool) -> Reply {
 pub(super) async fn limits(Call { page, .. }: Call) -> Reply {
     let _admitted = page.admit_searcher()?;
     let limits = page.scan(async |admin| admin.limits(Some(WAITING_MAX)).await).await?;
-    ok(json!({ "cut_short": limits.iter().any(|it| it.is_cut_short), "limits": limits }))
+    ok(Redacted::public(
+        json!({ "cut_short": limits.iter().any(|it| it.is_cut_short), "limits": limits }),
+    ))
 }
 
 pub(super) async fn set_limit(call: Call) -> Reply {
@@ -93,5 +96,7 @@ pub(super) async fn drain(call: Call) -> Reply {
     }
     call.page.changed();
     call.page.mark(format!("node {node} was asked to drain"));
-    ok(json!({ "done": format!("node {node} will finish its running jobs and stop") }))
+    ok(Redacted::public(
+        json!({ "done": format!("node {node} will finish its running jobs and stop") }),
+    ))
 }

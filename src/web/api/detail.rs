@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_actors::admin::{Admin, Inspection};
+use meshwork_protocol::classify;
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::attempts::AttemptRecord;
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 
 use super::call::{Call, Reply, ok};
 use super::changes::ACTIONS;
-use super::search::redact;
 use super::timeline::{self, Event};
 use crate::web::jobs::not_found;
 use crate::web::refusal::Refusal;
@@ -37,7 +37,7 @@ struct Body<'a> {
     progress: Option<&'a Progress>,
     options: Value,
     errors: &'a [AttemptError],
-    started_attempts: Vec<AttemptRecord>,
+    started_attempts: &'a [AttemptRecord],
     steps: &'a [StepRecord],
     mailbox: Vec<Value>,
     waits_for: Vec<Value>,
@@ -58,10 +58,22 @@ struct Stored {
     prerequisites: Vec<FoundJob>,
     dependants: Vec<FoundJob>,
     has_cancelled_dependants: bool,
+    is_demo: bool,
+    /// Whether any of the job's data is hidden.
+    redacted: bool,
+}
+
+classify! { Stored:
+    public(has_cancelled_dependants, is_demo),
+    detail => nested(),
+    redacted => report(),
+    job => nested(),
+    prerequisites => nested(),
+    dependants => nested(),
 }
 
 impl Stored {
-    async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, Refusal> {
+    async fn read(admin: Admin<'_>, id: JobId, is_demo: bool) -> Result<Self, Refusal> {
         let detail = admin.inspect(id, RELATED_MAX).await?.ok_or_else(|| not_found(id))?;
         let (of, max) = (detail.job.summary.id, RELATED_MAX + 1);
         let (mut job, prerequisites, dependants, cancelled) = tokio::try_join!(
@@ -70,56 +82,68 @@ impl Stored {
             admin.describe(Describe::Dependants { of, max }),
             admin.cancelled_because_of(std::slice::from_ref(&of), 1),
         )?;
-        let job = job.pop().ok_or_else(|| not_found(id))?;
+        let mut job = job.pop().ok_or_else(|| not_found(id))?;
+        // Lists may shorten the error.
+        job.error = detail.job.summary.error.clone().or(job.error);
         let has_cancelled_dependants = !cancelled.is_empty();
-        Ok(Self { job, detail, prerequisites, dependants, has_cancelled_dependants })
+        Ok(Self {
+            job,
+            detail,
+            prerequisites,
+            dependants,
+            has_cancelled_dependants,
+            is_demo,
+            redacted: false,
+        })
     }
 }
 
 pub(super) async fn read(call: Call) -> Reply {
-    let (id, redaction) = (call.job()?, call.page.access.redaction());
-    let Stored { mut job, mut detail, prerequisites, dependants, has_cancelled_dependants } =
-        call.page.look_up(async move |admin| Stored::read(admin, id).await).await?;
-    let redacted = redaction.apply_to_job(&mut detail);
-    let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
-    redact(&mut job, redaction);
-    // Lists may shorten the error.
-    job.error = record.summary.error.clone().or(job.error);
+    let (id, is_demo) = (call.job()?, call.page.source.node().is_none());
+    let stored =
+        call.page.look_up(async move |admin| Stored::read(admin, id, is_demo).await).await?;
+    let stored = call.page.redact(stored);
+    ok(stored.view(body))
+}
 
-    let is_demo = call.page.source.node().is_none();
+fn body(stored: &Stored) -> Body<'_> {
+    let Stored { job, detail, prerequisites, dependants, .. } = stored;
+    let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
     let is_offered = |action: &BulkAction| match action {
-        BulkAction::Delete if is_demo => false,
-        BulkAction::RunNow if awaits_event(&waits_for, &steps) => false,
+        BulkAction::Delete if stored.is_demo => false,
+        BulkAction::RunNow if awaits_event(waits_for, steps) => false,
         _ => job.allows(*action),
     };
     let mut actions: Vec<_> = ACTIONS.into_iter().filter(is_offered).map(|it| json!(it)).collect();
     // Dependants cannot be retried while this job is dead or cancelled.
-    if has_cancelled_dependants && !matches!(job.status, JobStatus::Dead | JobStatus::Cancelled) {
+    if stored.has_cancelled_dependants
+        && !matches!(job.status, JobStatus::Dead | JobStatus::Cancelled)
+    {
         actions.push("retry-dependants".into());
     }
-    ok(Body {
-        job: &job,
+    Body {
+        job,
         arguments: serde_json::from_str(&record.arguments).ok(),
         result: record.result.as_deref().and_then(|result| serde_json::from_str(result).ok()),
-        redacted,
+        redacted: stored.redacted,
         run: record.run,
         version: record.version,
         progress: record.progress.as_ref(),
-        options: options(&record),
+        options: options(record),
         errors: &record.errors,
         started_attempts,
-        steps: &steps,
+        steps,
         mailbox: mailbox.iter().map(mail).collect(),
         waits_for: waits_for.iter().map(wait).collect(),
-        prerequisites: related(&prerequisites),
+        prerequisites: related(prerequisites),
         more_prerequisites: prerequisites.len() > RELATED_MAX,
-        dependants: related(&dependants),
+        dependants: related(dependants),
         more_dependants: dependants.len() > RELATED_MAX,
         replaced_by: record.replaced_by,
         tick_ms: record.tick_ms,
-        timeline: timeline::of(&job, &record.errors, &steps),
+        timeline: timeline::of(job, &record.errors, steps),
         actions,
-    })
+    }
 }
 
 /// Returns all options, with the keys that this route has always had even if they are not set.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use meshwork_actors::jobs::batch::Batch;
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
+use meshwork_protocol::classify;
 use meshwork_protocol::job::Due;
 use meshwork_protocol::store::limits::PREREQUISITES_PAGE_MAX;
 use meshwork_protocol::store::{JobStatus, Leases};
@@ -15,8 +15,10 @@ use serde::Serialize;
 use super::call::{Call, Reply};
 use super::new_job;
 use super::outcome::{Outcome, Waiter};
+use super::response::Response;
 use crate::node::Mesh;
 use crate::web::audit;
+use crate::web::dashboard::Waiting;
 use crate::web::refusal::Refusal;
 
 #[derive(Serialize)]
@@ -25,6 +27,8 @@ struct Enqueued {
     outcome: Outcome,
     duplicate: bool,
 }
+
+classify! { Enqueued: public(duplicate), outcome => nested() }
 
 pub(super) async fn enqueue(call: Call) -> Reply {
     let node = call.page.node("enqueue jobs over HTTP")?;
@@ -37,7 +41,7 @@ pub(super) async fn enqueue(call: Call) -> Reply {
         && job.terms.after.is_none();
     check_prerequisites(node, &job).await?;
     // First, so that a refusal means that nothing was stored.
-    let waiter = Waiter::admit(&call)?;
+    let waiter = Waiter::admit(&call, Waiting::Producer)?;
     let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
     let (code, verb) = match duplicate {
         true => (StatusCode::OK, "exists already"),
@@ -60,8 +64,7 @@ pub(super) async fn enqueue(call: Call) -> Reply {
     if let Some(waiter) = waiter {
         outcome = waiter.wait(outcome).await;
     }
-    let outcome = outcome.redacted(call.page.access.redaction());
-    Ok(HttpResponse::build(code).json(Enqueued { outcome, duplicate }))
+    Ok(Response::json(code, call.page.redact(Enqueued { outcome, duplicate })))
 }
 
 /// Refuses a job that names an unknown prerequisite, as an import does. The store would cancel it.

@@ -1,12 +1,12 @@
 //! Reads the filter that lists, counts, groups and bulk actions share.
 
 use meshwork_protocol::limits::KEY_BYTES_MAX;
+use meshwork_protocol::redaction::Redaction;
 use meshwork_protocol::store::limits::NUMBER_MAX;
 use meshwork_protocol::store::search::GroupId;
 use meshwork_protocol::store::{JobQuery, JobStatus};
 
 use super::fields::Fields;
-use crate::web::redaction::Redaction;
 use crate::web::refusal::Refusal;
 
 pub(super) const FILTER: &[&str] = &[
@@ -33,17 +33,18 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
     query.key = short_text(fields, "key")?;
     query.node = fields.text("node")?;
     query.error = short_text(fields, "error")?;
-    query.ignores_quotes = redaction.is_active();
     query.arguments = short_text(fields, "arguments")?;
     query.accepted_from_ms = fields.number("accepted_from_ms", 0..=NUMBER_MAX)?;
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
     query.halted = fields.flag("halted")?;
     query.version = fields.number("version", 0..=u32::MAX)?;
-    if query.arguments.is_some() && redaction.is_active() {
-        let reason = "this server redacts arguments, and a search would reveal them; filter by \
-                      tenant, key or error instead";
-        return Err(Refusal::forbidden(reason).of_field(&fields.path("arguments")));
-    }
+    redaction.restrict(&mut query).map_err(|name| {
+        let reason = format!(
+            "this server redacts {name}, and a search would reveal them; filter by tenant, key or \
+             error instead"
+        );
+        Refusal::forbidden(reason).of_field(&fields.path(name))
+    })?;
     Ok(query)
 }
 

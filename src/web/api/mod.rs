@@ -15,6 +15,7 @@ mod flows;
 mod new_job;
 mod outcome;
 mod overview;
+mod response;
 mod retention;
 mod routes;
 mod schedules;

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use meshwork_actors::admin::Admin;
 use meshwork_actors::jobs::messages::Await;
+use meshwork_protocol::classify;
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::redaction::Part;
 use meshwork_protocol::store::{Describe, JobStatus};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -15,9 +17,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::call::{Call, Reply, ok};
 use crate::node::Mesh;
 use crate::web::connection::ClientWatch;
-use crate::web::dashboard::Shared;
+use crate::web::dashboard::{Shared, Waiting};
 use crate::web::jobs::not_found;
-use crate::web::redaction::{JobPart, Redaction};
 use crate::web::refusal::Refusal;
 
 /// Many proxies and clients give up on a response after a minute.
@@ -35,6 +36,12 @@ pub(super) struct Outcome {
     error: Option<String>,
     #[serde(skip)]
     handler: HandlerName,
+}
+
+classify! { Outcome:
+    public(id, status, finished, halted, handler),
+    result => json(handler.as_str(), Part::Result),
+    error => error(),
 }
 
 fn embedded<S: Serializer>(json: &Option<Arc<str>>, to: S) -> Result<S::Ok, S::Error> {
@@ -82,14 +89,6 @@ impl Outcome {
         };
         Self { status, finished: true, halted: false, result, error, ..self }
     }
-
-    pub(super) fn redacted(mut self, redaction: &Redaction) -> Self {
-        redaction.apply_to_errors(&mut self.error);
-        if let Some(result) = &mut self.result {
-            redaction.apply(self.handler.as_str(), JobPart::Result, result);
-        }
-        self
-    }
 }
 
 /// A request's place among those that wait for outcomes.
@@ -105,11 +104,12 @@ impl<'a> Waiter<'a> {
     /// Returns `None` if the request does not ask to wait.
     pub(super) fn admit(
         Call { page, query, request, .. }: &'a Call,
+        kind: Waiting,
     ) -> Result<Option<Self>, Refusal> {
         let Some(seconds @ 1..) = query.number("wait_s", 0..=WAIT_S_MAX)? else { return Ok(None) };
         let (node, limit) = (page.node("wait for outcomes")?, Duration::from_secs(seconds));
         let client = ClientWatch::new(request);
-        Ok(Some(Self { page, node, limit, client, _admitted: page.admit_waiter()? }))
+        Ok(Some(Self { page, node, limit, client, _admitted: page.admit_waiter(kind)? }))
     }
 
     /// Waits until the job finishes, the time is up, the client leaves, or the node or the dashboard
@@ -133,10 +133,10 @@ impl<'a> Waiter<'a> {
 }
 
 pub(super) async fn read(call: Call) -> Reply {
-    let (id, waiter) = (call.job()?, Waiter::admit(&call)?);
+    let (id, waiter) = (call.job()?, Waiter::admit(&call, Waiting::Reader)?);
     let mut outcome = call.page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
     if let Some(waiter) = waiter {
         outcome = waiter.wait(outcome).await;
     }
-    ok(outcome.redacted(call.page.access.redaction()))
+    ok(call.page.redact(outcome))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::limits::RETENTION_MIN;
 use meshwork_protocol::store::retention_policy::RetentionError;
 use meshwork_protocol::store::retention_rules::check_rule;
@@ -16,7 +17,7 @@ use crate::web::refusal::Refusal;
 const AGE_MS_MAX: u64 = 9_000_000_000_000;
 
 pub(super) async fn list(call: Call) -> Reply {
-    ok(json!({ "rules": call.page.admin().retention().await? }))
+    ok(Redacted::public(json!({ "rules": call.page.admin().retention().await? })))
 }
 
 pub(super) async fn set(call: Call) -> Reply {

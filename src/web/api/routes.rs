@@ -13,6 +13,7 @@ use meshwork_protocol::store::limits::STATE_BYTES_MAX;
 use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::FILTER;
+use super::response::Response;
 use super::{
     actors, changes, controls, detail, enqueue, flows, outcome, overview, retention, schedules,
     search,
@@ -106,12 +107,12 @@ pub(in crate::web) fn scope() -> impl HttpServiceFactory {
     scope
 }
 
-async fn unknown() -> Reply {
+async fn unknown() -> Result<HttpResponse, Refusal> {
     Err(Refusal::not_found("path not found; /api/v1/openapi.json lists the routes"))
 }
 
 async fn openapi(_: Call) -> Reply {
-    Ok(HttpResponse::Ok().content_type("application/json").body(OPENAPI))
+    Ok(Response::json_file(OPENAPI))
 }
 
 /// Answers a request for the path that `routes` share.
@@ -120,7 +121,7 @@ async fn dispatch(
     Anybody(page): Anybody,
     request: HttpRequest,
     payload: Payload,
-) -> Reply {
+) -> Result<HttpResponse, Refusal> {
     let Some(route) = routes.iter().find(|route| route.method == request.method().as_str()) else {
         return Ok(wrong_method(routes));
     };
@@ -133,7 +134,7 @@ async fn dispatch(
         Some(bytes_max) => read_body(&request, payload, bytes_max).await?,
         None => Bytes::new(),
     };
-    (route.handler)(Call { page, caller, request, query, body }).await
+    (route.handler)(Call { page, caller, request, query, body }).await.map(Response::into_http)
 }
 
 fn wrong_method(routes: &[Route]) -> HttpResponse {

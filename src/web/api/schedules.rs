@@ -22,16 +22,27 @@ mod disabled {
 
 #[cfg(feature = "periodic")]
 mod enabled {
+    use meshwork_protocol::classify;
+    use meshwork_protocol::redaction::Redacted;
     use serde_json::json;
 
-    use crate::node::{ScheduleAdmin, ScheduleChangeError, Triggered};
+    use crate::node::{ScheduleAdmin, ScheduleChangeError, ScheduleStatus, Triggered};
     use crate::web::api::call::{Call, Reply, ok};
     use crate::web::refusal::Refusal;
+
+    classify! { ScheduleStatus:
+        public(
+            name, handler, cron, zone, catch_up, source, undeclared, paused_ms, last_run_ms, last_job,
+            duplicate_ms, next_run_ms, last_skipped_ms, overdue_ms, triggered_ms, warning,
+        ),
+        options => options(handler.as_str()),
+        error => error(),
+    }
 
     pub(in crate::web::api) async fn list(Call { page, .. }: Call) -> Reply {
         let schedules =
             page.look_up(async |admin| Ok(ScheduleAdmin(admin.store()).list().await?)).await?;
-        ok(json!({ "schedules": schedules }))
+        ok(page.redact(schedules).view(|all| json!({ "schedules": all })))
     }
 
     pub(in crate::web::api) async fn pause(call: Call) -> Reply {
@@ -66,7 +77,9 @@ mod enabled {
                 format!("schedule {name} will run once when a node that declares it is running")
             }
         };
-        ok(json!({ "done": done, "job": triggered.job(), "outcome": triggered.outcome() }))
+        ok(Redacted::public(
+            json!({ "done": done, "job": triggered.job(), "outcome": triggered.outcome() }),
+        ))
     }
 
     /// Lets this node act on a change without waiting for its next poll.

@@ -111,8 +111,8 @@ async fn waiting_requests_and_slow_bodies_leave_room_for_probes_and_pages() {
         let refused = waiters.next().await.unwrap();
         assert_eq!((refused.status, &refused.body["field"]), (503, &json!("wait_s")));
     }
-    api.expect(503, "POST /jobs?wait_s=1", r#"{"handler":"later"}"#).await;
-    assert_eq!(api.ok("GET /jobs/count").await["count"], 1);
+    api.expect(201, "POST /jobs?wait_s=1", r#"{"handler":"later"}"#).await;
+    assert_eq!(api.ok("GET /jobs/count").await["count"], 2);
 
     // Both the waiters and this body outlast the time that the server allows for a request's head.
     let upload = async {

@@ -1,8 +1,21 @@
 //! Finds the part of an error that may quote a job's data, so that a server which redacts that data can
 //! hide it. The leads contain no character that is special in a regular expression.
 
-/// The words that precede serde's message in the errors for arguments, step results, signals and states.
-const LEADS: [&str; 6] = [
+/// The words after which an error may quote data. Errors are stored as text, also by older nodes.
+const LEADS: [&str; 16] = [
+    // serde's own words, which find its message inside any other error, such as a handler's.
+    "invalid type: ",
+    "invalid value: ",
+    "unknown variant ",
+    "unknown field ",
+    // `unwrap`, assertions and slicing print the values that they reject.
+    "panicked: ",
+    // The words before a message from a type's `Serialize` or `Deserialize`, which can be any text.
+    " as JSON: ",
+    "as the output type of this job: ",
+    "as a job result: ",
+    "the message for the singleton is invalid: ",
+    "its reply is invalid: ",
     "failed to decode the arguments: ",
     "cannot be decoded as ",
     "cannot be decoded: ",

@@ -1,0 +1,171 @@
+//! States which fields of each record hold users' data.
+
+use std::sync::Arc;
+
+use super::redactor::{Redact, Redactor};
+use super::rules::Part;
+use crate::durable::roster::{ActorDetails, ActorPage, ActorSummary, ActorTimer, SingletonStatus};
+use crate::overview::{Attention, NodeOverview, Overview};
+use crate::progress::Progress;
+use crate::store::waits::Wait;
+use crate::store::{
+    AttemptError, ErrorGroup, ErrorGroups, FoundJob, JobDetails, JobSummary, SearchPage,
+};
+
+/// Implements [`Redact`] for a struct, all of whose fields must be named.
+///
+/// The `public` fields are sent as they are. Each other field is passed, in this order, to a method of
+/// [`Redactor`], whose further arguments can refer to the public and `nested` fields.
+///
+/// # Examples
+///
+/// ```
+/// use meshwork_protocol::classify;
+/// use meshwork_protocol::redaction::Part;
+///
+/// struct Run {
+///     handler: String,
+///     result: std::sync::Arc<str>,
+/// }
+///
+/// classify! { Run:
+///     public(handler),
+///     result => json(handler.as_str(), Part::Result),
+/// }
+/// ```
+#[macro_export]
+macro_rules! classify {
+    ($record:ty: public($($public:ident),* $(,)?) $(, $field:ident => $method:ident($($argument:expr),*))* $(,)?) => {
+        impl $crate::redaction::Redact for $record {
+            fn redact(&mut self, _redactor: &mut $crate::redaction::Redactor<'_>) {
+                let Self { $($public,)* $($field,)* } = self;
+                $(let _ = $public;)*
+                $(_redactor.$method($field $(, $argument)*);)*
+            }
+        }
+    };
+}
+
+impl<T: Redact> Redact for Option<T> {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        if let Some(record) = self {
+            record.redact(redactor);
+        }
+    }
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        for record in self {
+            record.redact(redactor);
+        }
+    }
+}
+
+impl<T: Redact + Clone> Redact for Arc<T> {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        Self::make_mut(self).redact(redactor);
+    }
+}
+
+impl Redact for Wait {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        match self {
+            Self::Snooze { reason } => redactor.error(reason),
+            Self::Prerequisite { job: _ }
+            | Self::SerialKey { job: _ }
+            | Self::Debounce { job: _ }
+            | Self::PausedQueue { queue: _ }
+            | Self::Handler { handler: _ }
+            | Self::UnservedQueue { queue: _ }
+            | Self::Limit { scope: _, name: _ }
+            | Self::Node { node: _, obstacle: _ } => {}
+        }
+    }
+}
+
+classify! { JobSummary:
+    public(
+        id, handler, tenant, key, priority, state, attempts, max_attempts, accepted_ms, due_in,
+        finished_ms, owner,
+    ),
+    error => error(),
+}
+
+classify! { JobDetails:
+    public(origin, affinity, charges, replaced_by, tick_ms, run, version),
+    summary => nested(),
+    progress => nested(),
+    errors => nested(),
+    options => options(summary.handler.as_str()),
+    arguments => json(summary.handler.as_str(), Part::Arguments),
+    result => json(summary.handler.as_str(), Part::Result),
+}
+
+classify! { AttemptError: public(at_ms, attempt, node), error => error() }
+
+classify! { Progress: public(done, total), note => error() }
+
+classify! { FoundJob:
+    public(
+        id, queue, handler, tenant, key, priority, state, status, halted, attempts, max_attempts,
+        accepted_ms, due_ms, finished_ms, node,
+    ),
+    error => error(),
+    arguments_preview => preview(handler.as_str()),
+    options => options(handler.as_str()),
+}
+
+classify! { SearchPage: public(next, cut_short), jobs => nested() }
+
+// A restricted query builds `search` from the visible part of the error.
+classify! { ErrorGroup:
+    public(handler, search, count, example, last_ms),
+    error => error(),
+    example_error => error(),
+}
+
+classify! { ErrorGroups: public(scanned, cut_short), groups => nested() }
+
+classify! { ActorTimer: public(name, job, handler, due_ms, every_ms) }
+
+classify! { ActorSummary:
+    public(tenant, name, key, version, format, bytes, shelved_fields, messages),
+    live_timers => nested(),
+    first_message => nested(),
+}
+
+classify! { ActorDetails:
+    public(timers),
+    summary => nested(),
+    state => raw(summary.name.as_str(), Part::ActorState),
+}
+
+classify! { ActorPage: public(next), actors => nested() }
+
+classify! { SingletonStatus:
+    public(name, node, revision, crashes, halted_until_ms, failures),
+    error => error(),
+}
+
+classify! { Attention:
+    public(kind, severity, queue, handler, node, schedule, limit, actor, since_ms),
+    message => error(),
+}
+
+classify! { NodeOverview:
+    public(
+        node, state, version, slots, running, succeeded_per_s, failed_per_s, quarantined,
+        reported_ms,
+    ),
+    last_error => error(),
+}
+
+classify! { Overview:
+    public(
+        now_ms, counted_ms, served_by, queues, queues_omitted, totals, unreadable_actors, store,
+        labels, backlog,
+    ),
+    attention => nested(),
+    nodes => nested(),
+}

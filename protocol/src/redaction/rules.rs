@@ -1,0 +1,122 @@
+//! The rules that decide what is hidden, and the searches that they allow.
+
+use serde_json::{Value, json};
+
+use crate::store::JobQuery;
+
+/// The value that stands for a hidden one.
+pub const REDACTED: &str = "[redacted]";
+
+/// A kind of users' data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "named like the variants of `meshwork::web::JobPart`")]
+pub enum Part {
+    Arguments,
+    Result,
+    Step,
+    Metadata,
+    ActorState,
+    Log,
+}
+
+/// Receives the *owner* of a value, which is the handler or actor that it came from, if that is known.
+type Rule = Box<dyn Fn(Option<&str>, Part, &mut Value) + Send + Sync>;
+
+/// The rules of a server, which are applied in order.
+#[derive(Default)]
+pub struct Redaction(Vec<Rule>);
+
+impl Redaction {
+    /// Adds a rule that depends on the handler or actor. Values of unknown origin are then hidden whole.
+    pub fn add(&mut self, rule: impl Fn(&str, Part, &mut Value) + Send + Sync + 'static) {
+        self.0.push(Box::new(move |owner, part, value| match owner {
+            Some(owner) => rule(owner, part, value),
+            None => *value = REDACTED.into(),
+        }));
+    }
+
+    /// Adds a rule that hides the fields with these names, at any depth and in any letter case.
+    pub fn add_fields(&mut self, names: impl IntoIterator<Item: AsRef<str>>) {
+        let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_lowercase()).collect();
+        if !names.is_empty() {
+            self.0.push(Box::new(move |_, part, value| match part {
+                Part::Log => hide_mentions(&names, value),
+                _ => hide_fields(&names, value),
+            }));
+        }
+    }
+
+    /// Returns `true` if there is any rule.
+    pub fn is_active(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Returns `true` unless the field `name` of this part is shown for every handler and value.
+    pub fn may_hide(&self, part: Part, name: &str) -> bool {
+        self.edit(None, part, &mut json!({ name: "" }))
+    }
+
+    /// Limits a search to the data that is shown, because its matches would reveal the rest piece by piece.
+    ///
+    /// # Errors
+    /// Returns the name of a condition that cannot be allowed.
+    pub fn restrict(&self, query: &mut JobQuery) -> Result<(), &'static str> {
+        // Without `..`, so that a new condition has to be considered here.
+        let JobQuery {
+            statuses: _,
+            queue: _,
+            handler: _,
+            tenant: _,
+            key: _,
+            node: _,
+            accepted_from_ms: _,
+            accepted_before_ms: _,
+            halted: _,
+            version: _,
+            states: _,
+            error: _,
+            ignores_quotes,
+            arguments,
+        } = query;
+        *ignores_quotes = self.is_active();
+        if arguments.is_some() && self.is_active() {
+            return Err("arguments");
+        }
+        Ok(())
+    }
+
+    /// Applies the rules to a value, and returns whether they changed it.
+    pub(super) fn edit(&self, owner: Option<&str>, part: Part, value: &mut Value) -> bool {
+        let original = value.clone();
+        self.0.iter().for_each(|rule| rule(owner, part, value));
+        *value != original
+    }
+}
+
+/// Hides the values in a log that mention one of these lowercase names, as a job's `Debug` output does.
+fn hide_mentions(names: &[String], log: &mut Value) {
+    let events = log.as_array_mut().into_iter().flatten();
+    for (field, value) in events.filter_map(|it| it.get_mut("fields")?.as_object_mut()).flatten() {
+        let text = format!("{field} {}", value.as_str().unwrap_or_default()).to_lowercase();
+        if names.iter().any(|name| text.contains(name)) {
+            *value = REDACTED.into();
+        }
+    }
+}
+
+/// Hides the values of the fields with these lowercase names, at any depth.
+fn hide_fields(names: &[String], value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| hide_fields(names, item)),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                if names.contains(&name.to_lowercase()) {
+                    *value = REDACTED.into();
+                } else {
+                    hide_fields(names, value);
+                }
+            }
+        }
+        _ => {}
+    }
+}

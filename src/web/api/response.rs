@@ -1,0 +1,61 @@
+//! The successful responses of the API, which can be built only from redacted values.
+
+use std::convert::Infallible;
+
+use actix_web::HttpResponse;
+use actix_web::http::{StatusCode, header};
+use actix_web::web::Bytes;
+use futures_util::{Stream, StreamExt};
+use meshwork_protocol::redaction::Redacted;
+use serde::Serialize;
+
+pub(super) struct Response(HttpResponse);
+
+impl Response {
+    pub(super) fn json(status: StatusCode, body: Redacted<impl Serialize>) -> Self {
+        Self(HttpResponse::build(status).json(body))
+    }
+
+    pub(super) fn json_file(text: &'static str) -> Self {
+        Self(HttpResponse::Ok().content_type("application/json").body(text))
+    }
+
+    pub(super) fn no_content() -> Self {
+        Self(HttpResponse::NoContent().finish())
+    }
+
+    pub(super) fn events(events: impl Stream<Item = ServerEvent> + 'static) -> Self {
+        let response = HttpResponse::Ok()
+            .content_type("text/event-stream")
+            .insert_header(header::ContentEncoding::Identity)
+            .insert_header(("x-accel-buffering", "no"))
+            .streaming(events.map(|event| Ok::<_, Infallible>(event.0)));
+        Self(response)
+    }
+
+    pub(super) fn into_http(self) -> HttpResponse {
+        self.0
+    }
+}
+
+/// A server-sent event.
+pub(super) struct ServerEvent(Bytes);
+
+impl ServerEvent {
+    pub(super) fn new(
+        name: &'static str,
+        id: Option<&'static str>,
+        data: &Redacted<impl Serialize>,
+    ) -> Self {
+        // A stored result can have line breaks between its values.
+        let data =
+            serde_json::to_string(data).expect("all keys are strings").replace(['\n', '\r'], " ");
+        let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+        Self(format!("event: {name}\ndata: {data}\n{id}\n").into())
+    }
+
+    /// Returns an event that clients ignore.
+    pub(super) fn comment() -> Self {
+        Self(Bytes::from_static(b":\n\n"))
+    }
+}

@@ -1,0 +1,51 @@
+//! Event streams end once, and do not compete with producers.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::json;
+use tokio::io::AsyncReadExt;
+
+use super::client::text;
+use super::shop::Shop;
+
+#[actix::test]
+async fn readers_and_producers_have_separate_limits() {
+    let shop = Shop::open().await;
+    let (api, later) = (&shop.api, json!({ "handler": "echo", "delay": "1d" }));
+    let job = api.enqueue(later.clone()).await;
+    let mut streams = Vec::new();
+    for _ in 0..64 {
+        let mut stream = api.open(&format!("GET /api/v1/jobs/{job}/events"), 0).await;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        assert!(status.ends_with(b"200"), "{status:?}");
+        streams.push(stream);
+    }
+    api.expect(503, &format!("GET /jobs/{job}/events"), "").await;
+    assert_eq!(api.run(json!({ "handler": "echo" })).await["status"], "succeeded");
+
+    let later = later.to_string();
+    let mut producers: FuturesUnordered<_> =
+        (0..65).map(|_| api.send("POST /jobs?wait_s=60", &later)).collect();
+    assert_eq!(producers.next().await.unwrap().status, 503);
+    shop.dashboard.close();
+    assert_eq!(producers.map(|it| it.status).collect::<Vec<_>>().await, [201; 64]);
+    // The refused request has stored nothing.
+    assert_eq!(api.whole("GET /jobs/count").await["count"], 2 + 64);
+}
+
+#[actix::test]
+async fn a_client_that_reconnects_after_the_outcome_is_stopped() {
+    let shop = Shop::open().await;
+    for arguments in [json!(1), json!({ "error": "no" })] {
+        let job = shop.api.run(json!({ "handler": "echo", "arguments": arguments })).await;
+        let request = format!("GET /api/v1/jobs/{}/events", text(&job["id"]));
+        let events = text(&shop.api.released(&request).await.body);
+        let last = events.lines().find_map(|it| it.strip_prefix("id: ")).unwrap();
+        for (id, status) in [(last, 204), ("other", 200)] {
+            let again = shop.api.with(&format!("Last-Event-ID: {id}")).released(&request).await;
+            assert_eq!(again.status, status);
+            assert_eq!(text(&again.body).contains("event: outcome"), status == 200);
+        }
+    }
+}
