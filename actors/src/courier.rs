@@ -17,6 +17,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::{Generation, NodeId};
+use meshwork_protocol::links::Observation;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::transport::parcels::{Backoffs, Failure};
 use tokio::sync::mpsc;
@@ -25,6 +26,7 @@ use crate::courier::inbound::{Attach, Inbound};
 use crate::courier::outbound::{Outbound, Queue};
 use crate::courier::services::Services;
 use crate::membership::member_table::{MemberTable, is_member};
+use crate::membership::messages::LinkObserved;
 use crate::runtime::clock::Clock;
 use crate::runtime::fair::FairContext;
 use crate::transport::channel::Endpoint;
@@ -39,6 +41,8 @@ pub struct Setup {
     pub table: Arc<ArcSwap<MemberTable>>,
     /// Opens the connections.
     pub connector: Arc<dyn Connector>,
+    /// `LeaseKeeper`, which is notified of failed connections.
+    pub links: Option<Recipient<LinkObserved>>,
 }
 
 /// The actor.
@@ -94,6 +98,11 @@ impl Courier {
                 return;
             };
             tracing::debug!(peer = %node, %error, "a stream for application traffic failed");
+            if let Some(links) = &courier.setup.links
+                && matches!(error, LinkError::ConnectTimeout | LinkError::Io(_))
+            {
+                links.do_send(LinkObserved(Observation::ConnectFailed(node.clone())));
+            }
             let is_old = matches!(error, LinkError::OldPeer);
             let failure = if is_old { Failure::OldPeer } else { Failure::Broken };
             courier.backoffs.fail(Clock.now(), &node, generation, failure);

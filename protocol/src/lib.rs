@@ -34,6 +34,7 @@ pub mod id;
 pub mod job;
 pub mod jobs;
 pub mod limits;
+pub mod links;
 pub mod load;
 pub mod machine;
 pub mod member;

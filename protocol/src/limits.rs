@@ -274,6 +274,27 @@ pub const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Such a node releases at most one job per slot in this time.
 pub const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The work that a node queues beside unlinked peers, which cannot steal it. Half of it covers a claim
+/// on a distant database, and a wake through the store would not start the jobs much sooner elsewhere.
+pub const UNLINKED_AHEAD: Duration = Duration::from_millis(125);
+
+/// How often such a node checks that its queued jobs move. It exceeds the time between two batches of
+/// starts.
+pub const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// How long a newly listed node has to join the mesh before it counts as unlinked.
+pub const JOIN_GRACE: Duration = Duration::from_secs(1);
+
+/// The unanswered pings in a row after which a member is silent. If a tenth of all datagrams are lost,
+/// that happens to one probe in 4,000.
+pub const SILENT_PINGS: u32 = 5;
+
+/// Two failed connections within this time unlink a pair of members. A single one may be a restart.
+pub const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long such a pair stays unlinked. Each new trial can delay jobs by one connection timeout.
+pub const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
+
 /// How long after a claim has left a place to another lane the node claims again. Another node needs
 /// a datagram and a round trip to take the place.
 pub const RIVAL_CHECK: Duration = Duration::from_millis(20);

@@ -29,6 +29,7 @@ pub(super) fn connect(
         },
         table: w.reads(COURIER, &shared.table),
         connector: shared.connector.clone(),
+        links: Some(w.recipient(COURIER, &to.jobs.lease_keeper)),
     };
     let unsent: Recipient<Unsent> = w.recipient(COURIER, &to.singletons);
     let services = [

@@ -99,6 +99,10 @@ impl Recipients {
                 notices: w.recipient("LeaseKeeper", overseer),
                 events: w.recipient("LeaseKeeper", &jobs.collector),
                 nudged: w.recipient("LeaseKeeper", &jobs.deque),
+                links: [
+                    w.recipient("LeaseKeeper", &membership.ring_keeper),
+                    w.recipient("LeaseKeeper", &jobs.deque),
+                ],
                 hints: hints(w, "LeaseKeeper"),
             },
             collector: result_collector::Recipients {
@@ -139,6 +143,7 @@ impl Recipients {
                 low_water: w.recipient("Stealer", &jobs.deque),
                 events: w.recipient("Stealer", &jobs.collector),
                 failed: w.recipient("Stealer", &jobs.lease_keeper),
+                links: w.recipient("Stealer", &jobs.lease_keeper),
             },
             listener: steal_listener::Recipients {
                 surrender: w.recipient("StealListener", &jobs.deque),

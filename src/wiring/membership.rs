@@ -36,6 +36,7 @@ impl Recipients {
                 ended: w.recipient("GossipSocket", &jobs.collector),
                 surveyed: w.recipient("GossipSocket", &jobs.deque),
                 cancelled: w.recipient("GossipSocket", &jobs.lease_keeper),
+                links: w.recipient("GossipSocket", &jobs.lease_keeper),
             },
             prober: swim_prober::Recipients {
                 transmit: w.given("SwimProber", membership.socket.name(), transmit),
@@ -43,6 +44,7 @@ impl Recipients {
                 heard: w.recipient("SwimProber", &membership.members),
                 verdict: w.recipient("SwimProber", &membership.members),
                 isolation: w.recipient("SwimProber", &membership.members),
+                links: w.recipient("SwimProber", &jobs.lease_keeper),
             },
             members: membership_store::Recipients {
                 spread: w.recipient("MembershipStore", &membership.prober),

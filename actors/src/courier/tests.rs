@@ -95,8 +95,12 @@ impl Node {
         let (sink, deque) = (Sink(sink).start(), Deque.start_fair().into_addr());
         let unsent = accepts_unsent.then(|| sink.clone().recipient::<Unsent>());
         let services = [(Service::Actors, (sink.clone().recipient(), sink.recipient(), unsent))];
-        let setup =
-            Setup { endpoint: endpoint.clone(), table: table.clone(), connector: dials.clone() };
+        let setup = Setup {
+            endpoint: endpoint.clone(),
+            table: table.clone(),
+            connector: dials.clone(),
+            links: None,
+        };
         let courier = Courier::new(setup, Services(services.into())).start_fair().into_addr();
         let (surrender, settle) = (deque.clone().recipient(), deque.recipient());
         let to = Recipients { surrender, settle, attach: courier.clone().recipient() };

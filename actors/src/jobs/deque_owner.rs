@@ -12,7 +12,7 @@
 //! - [`NudgeNodes`] from the host of actors;
 //! - [`Surrender`] and [`Settle`] from the steal listener;
 //! - [`Nudged`] and [`Surveyed`] from the gossip socket;
-//! - [`Nudged`], [`PushSorted`], [`ClearDeque`] and [`AuditClaims`] from the lease keeper;
+//! - [`Nudged`], [`PushSorted`], [`ClearDeque`], [`AuditClaims`] and [`LinksChanged`] from the lease keeper;
 //! - [`MembershipChanged`] from the membership store, and notifications from the database;
 //! - [`ReadDepths`], [`ReadUnserved`], [`ReadQuarantined`], [`ReadExclusions`] and [`CloseDeque`]
 //!   from the node.
@@ -65,7 +65,7 @@ use crate::jobs::messages::{
 use crate::jobs::records;
 use crate::membership::hints::Hints;
 use crate::membership::member_table::MemberTable;
-use crate::membership::messages::{MembershipChanged, Nudged, Surveyed};
+use crate::membership::messages::{LinksChanged, MembershipChanged, Nudged, Surveyed};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
@@ -215,6 +215,11 @@ impl DequeOwner {
         })
     }
 
+    fn members(&self) -> Input {
+        let identity = &self.setup.identity;
+        Input::Members(Colleague::all(&identity.node, self.table.present(), &identity.links()))
+    }
+
     /// Sends what was accepted so far to the store. Due before whatever depends on its being there.
     fn flush_inserts(&mut self, me: &Addr<Self>) {
         let batches = self.inserts.take();
@@ -254,8 +259,8 @@ impl Carrier for DequeOwner {
         let table = self.setup.table.load();
         if !Arc::ptr_eq(&table, &self.table) {
             self.table = Arc::clone(&table);
-            let others = Colleague::all(&self.setup.identity.node, table.present());
-            self.driver.machine_mut().handle(now, Input::Members(others));
+            let members = self.members();
+            self.driver.machine_mut().handle(now, members);
         }
     }
 
@@ -504,6 +509,17 @@ impl Handler<MembershipChanged> for DequeOwner {
             self.refresh();
             self.dispatch(ctx);
         }
+    }
+}
+
+impl Handler<LinksChanged> for DequeOwner {
+    type Result = ();
+
+    fn handle(&mut self, _: LinksChanged, ctx: &mut Self::Context) {
+        self.refresh();
+        let (now, members) = (self.driver.now(), self.members());
+        self.driver.machine_mut().handle(now, members);
+        self.dispatch(ctx);
     }
 }
 

@@ -4,7 +4,8 @@
 //!
 //! It receives its own timer, [`MembershipChanged`] from the membership store, [`RegisterAgain`]
 //! from the overseer, [`JobCancelled`] from the gossip socket and the result collector, and
-//! [`RequestFailed`] from the deque owner and the stealer.
+//! [`RequestFailed`] from the deque owner and the stealer. The actors that use the network send it
+//! [`LinkObserved`].
 //!
 //! It sends:
 //!
@@ -12,6 +13,7 @@
 //! - [`AuditClaims`] and [`PushSorted`] to the deque owner;
 //! - [`JobEvent`] to the result collector;
 //! - [`Nudged`] to the deque owner, and nudges to peers, when it has requeued jobs;
+//! - [`LinksChanged`] to the ring keeper and the deque owner;
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
@@ -35,13 +37,16 @@ use meshwork_protocol::store::{
     ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Release, Renew, StoreError,
 };
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::wire::datagram::Body;
 
 use crate::jobs::messages::{
     AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
     PushSorted, RequestFailed,
 };
 use crate::membership::hints::Hints;
-use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged, Nudged};
+use crate::membership::messages::{
+    GenerationChanged, JobCancelled, LinkObserved, LinksChanged, MembershipChanged, Nudged,
+};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::load_cell::LoadCell;
@@ -81,6 +86,8 @@ pub struct Recipients {
     pub events: Recipient<JobEvent>,
     /// `DequeOwner`.
     pub nudged: Recipient<Nudged>,
+    /// `RingKeeper` and `DequeOwner`.
+    pub links: [Recipient<LinksChanged>; 2],
     /// Other nodes.
     pub hints: Hints,
 }
@@ -333,6 +340,17 @@ impl Carrier for LeaseKeeper {
                 self.recipients.nudged.do_send(Nudged(nudge));
             }
             Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.to_peer()),
+            Effect::Links(links) => {
+                tracing::debug!(
+                    ?links,
+                    "the nodes that are reached only through the store have changed"
+                );
+                identity.set_links(links.clone());
+                self.recipients.links.iter().for_each(|it| it.do_send(LinksChanged(links.clone())));
+            }
+            Effect::ReportLink(node, report) => {
+                self.recipients.hints.send(&node, Body::Unlinked(report));
+            }
             Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),
             Effect::ListClaims { generation, sent_at } => self.audit(generation, sent_at, ctx),
             Effect::Interrupt(ended) => {
@@ -393,6 +411,14 @@ impl Handler<JobCancelled> for LeaseKeeper {
 
     fn handle(&mut self, _: JobCancelled, ctx: &mut Self::Context) {
         self.input(Input::JobCancelled, ctx);
+    }
+}
+
+impl Handler<LinkObserved> for LeaseKeeper {
+    type Result = ();
+
+    fn handle(&mut self, LinkObserved(observation): LinkObserved, ctx: &mut Self::Context) {
+        self.input(Input::Link(observation), ctx);
     }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! - steal requests and settlements to victims;
 //! - `Transfer` and `ClaimsOf` to the store;
-//! - [`RequestFailed`] to the lease keeper;
+//! - [`RequestFailed`] and [`LinkObserved`] to the lease keeper;
 //! - [`PushSorted`], [`ReleasePermits`], [`AcquirePermits`] and [`LowWater`] to the deque owner;
 //! - [`JobEvent`] to the result collector.
 
@@ -26,6 +26,7 @@ use meshwork_protocol::jobs::deque::Source;
 use meshwork_protocol::jobs::steal::{
     AskError, Effect, Input, StealCounters, Thief, TransferError,
 };
+use meshwork_protocol::links::Observation;
 use meshwork_protocol::member::Member;
 use meshwork_protocol::membership::Change;
 use meshwork_protocol::store::{
@@ -41,7 +42,7 @@ use crate::jobs::messages::{
 };
 use crate::jobs::records;
 use crate::jobs::steal_session::{Command, OfferArrived, Session};
-use crate::membership::messages::{LoadChanged, MembershipChanged, SurplusHinted};
+use crate::membership::messages::{LinkObserved, LoadChanged, MembershipChanged, SurplusHinted};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::load_cell::LoadCell;
 use crate::store::messages::{AskStore, Call};
@@ -76,6 +77,8 @@ pub struct Recipients {
     pub events: Recipient<JobEvent>,
     /// `LeaseKeeper`.
     pub failed: Recipient<RequestFailed>,
+    /// `LeaseKeeper`.
+    pub links: Recipient<LinkObserved>,
 }
 
 /// The store, by what is asked of it here.
@@ -287,6 +290,9 @@ impl Handler<OfferArrived> for Stealer {
 
     fn handle(&mut self, arrived: OfferArrived, ctx: &mut Self::Context) {
         let OfferArrived { victim, seq, answer } = arrived;
+        if matches!(answer, Err(AskError::Unreachable)) {
+            self.recipients.links.do_send(LinkObserved(Observation::ConnectFailed(victim.clone())));
+        }
         if answer.as_ref().is_ok_and(|offer| offer.jobs.is_empty())
             && let Some((_, span)) = self.spans.remove(&victim)
         {
@@ -426,6 +432,12 @@ mod tests {
         fn handle(&mut self, _: RequestFailed, _: &mut Self::Context) {}
     }
 
+    impl Handler<LinkObserved> for Deque {
+        type Result = ();
+
+        fn handle(&mut self, _: LinkObserved, _: &mut Self::Context) {}
+    }
+
     impl Handler<LowWater> for Deque {
         type Result = ();
 
@@ -472,6 +484,7 @@ mod tests {
             acquire: deque.clone().recipient(),
             low_water: deque.clone().recipient(),
             failed: deque.clone().recipient(),
+            links: deque.clone().recipient(),
             events: deque.recipient(),
         };
         let machine = Thief::new(identity.node.clone(), StealConfig::default(), 1);

@@ -23,6 +23,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX, RECEIVE_BUFFER_BYTES};
+use meshwork_protocol::links::Observation;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::transport::datagrams::Datagrams;
 use meshwork_protocol::transport::handshake::Port;
@@ -33,8 +34,8 @@ use meshwork_protocol::wire::stream::{
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::membership::messages::{
-    Dial, EndedElsewhere, JobCancelled, Nudged, PeerRequest, Received, SetKeyring, SurplusHinted,
-    Surveyed, Transmit,
+    Dial, EndedElsewhere, JobCancelled, LinkObserved, Nudged, PeerRequest, Received, SetKeyring,
+    SurplusHinted, Surveyed, Transmit,
 };
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
@@ -66,6 +67,8 @@ pub struct Recipients {
     pub ended: Recipient<EndedElsewhere>,
     /// `LeaseKeeper`.
     pub cancelled: Recipient<JobCancelled>,
+    /// `LeaseKeeper`.
+    pub links: Recipient<LinkObserved>,
     /// `DequeOwner`.
     pub surveyed: Recipient<Surveyed>,
 }
@@ -164,6 +167,10 @@ impl GossipSocket {
                 .surveyed
                 .try_send(Surveyed { from: datagram.from.node, survey })
                 .is_ok(),
+            Body::Unlinked(report) => {
+                let report = Observation::Report(datagram.from.node, report);
+                self.recipients.links.try_send(LinkObserved(report)).is_ok()
+            }
             Body::Cancelled => self.recipients.cancelled.try_send(JobCancelled).is_ok(),
             _ => self.recipients.prober.try_send(Received { from, datagram }).is_ok(),
         };

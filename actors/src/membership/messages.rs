@@ -4,11 +4,13 @@
 //! They are defined here so that no two actors import each other.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use meshwork_protocol::id::{Generation, JobId, NodeId};
 use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::links::{Links, Observation};
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipSnapshot, Verdict};
@@ -190,3 +192,13 @@ pub struct EndedElsewhere {
     /// The jobs.
     pub jobs: Vec<JobId>,
 }
+
+/// An observation about the link to a peer, for `LeaseKeeper`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LinkObserved(pub Observation);
+
+/// The unlinked nodes have changed.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LinksChanged(pub Arc<Links>);

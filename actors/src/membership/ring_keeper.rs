@@ -1,8 +1,8 @@
 //! `RingKeeper` keeps the hash ring up to date with the live members.
 //!
 //! It owns the ring and publishes it as an `Arc` snapshot. It receives [`MembershipChanged`] from
-//! the membership store and [`OwnerOf`] from any caller, and sends nothing. If it dies, the node
-//! stops.
+//! the membership store, [`LinksChanged`] from the lease keeper and [`OwnerOf`] from any caller, and
+//! sends nothing. If it dies, the node stops.
 
 use std::sync::Arc;
 
@@ -11,13 +11,15 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::membership::ring_members::RingMembers;
 
-use crate::membership::messages::{MembershipChanged, OwnerOf};
+use crate::membership::messages::{LinksChanged, MembershipChanged, OwnerOf};
 use crate::runtime::metrics::Metrics;
 
 /// The actor that maintains the hash ring. Send it [`OwnerOf`] to find the owner of a key.
 pub struct RingKeeper {
     ring: Arc<ArcSwap<HashRing>>,
+    members: RingMembers,
     metrics: Arc<Metrics>,
 }
 
@@ -25,7 +27,14 @@ impl RingKeeper {
     /// Creates the actor that keeps the shared hash ring `ring` up to date, starting from its
     /// current value.
     pub fn new(ring: Arc<ArcSwap<HashRing>>, metrics: Arc<Metrics>) -> Self {
-        Self { ring, metrics }
+        Self { ring, members: RingMembers::default(), metrics }
+    }
+
+    fn publish(&self, next: Option<HashRing>) {
+        if let Some(next) = next {
+            self.ring.store(Arc::new(next));
+            self.metrics.ring_recalculations.increment();
+        }
     }
 }
 
@@ -37,10 +46,17 @@ impl Handler<MembershipChanged> for RingKeeper {
     type Result = ();
 
     fn handle(&mut self, MembershipChanged(event): MembershipChanged, _: &mut Self::Context) {
-        if let Some(next) = self.ring.load().apply(&event) {
-            self.ring.store(Arc::new(next));
-            self.metrics.ring_recalculations.increment();
-        }
+        let next = self.members.apply(&self.ring.load(), &event);
+        self.publish(next);
+    }
+}
+
+impl Handler<LinksChanged> for RingKeeper {
+    type Result = ();
+
+    fn handle(&mut self, LinksChanged(links): LinksChanged, _: &mut Self::Context) {
+        let next = self.members.set_links(&self.ring.load(), links);
+        self.publish(next);
     }
 }
 

@@ -7,7 +7,7 @@
 //! the membership store, [`ReadRoundTrips`] from the node, and its own timer.
 //!
 //! It sends [`Transmit`] and [`Dial`] to the gossip socket, and [`MembersHeard`], [`MemberVerdict`]
-//! and [`IsolationChanged`] to the membership store.
+//! and [`IsolationChanged`] to the membership store. It sends [`LinkObserved`] to the lease keeper.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::runtime::fair::FairContext;
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::links::Observation;
 use meshwork_protocol::machine::Machine;
 use meshwork_protocol::membership::detector::{Detector, Effect, Input};
 use meshwork_protocol::membership::members::Target;
@@ -26,8 +27,8 @@ use meshwork_protocol::wire::stream::Request;
 use tracing::{Span, field};
 
 use crate::membership::messages::{
-    AnnounceLeave, Dial, IsolationChanged, MemberVerdict, MembersHeard, ReadRoundTrips, Received,
-    SpreadChanged, Transmit,
+    AnnounceLeave, Dial, IsolationChanged, LinkObserved, MemberVerdict, MembersHeard,
+    ReadRoundTrips, Received, SpreadChanged, Transmit,
 };
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::load_cell::LoadCell;
@@ -45,6 +46,8 @@ pub struct Recipients {
     pub verdict: Recipient<MemberVerdict>,
     /// `MembershipStore`.
     pub isolation: Recipient<IsolationChanged>,
+    /// `LeaseKeeper`.
+    pub links: Recipient<LinkObserved>,
 }
 
 /// The result of a ping by stream.
@@ -121,6 +124,9 @@ impl Carrier for SwimProber {
     /// comes later, and what is recorded is that of the one before.
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.publish_metrics();
+        if let Some(silent) = self.driver.machine_mut().take_silent() {
+            self.recipients.links.do_send(LinkObserved(Observation::Silent(silent)));
+        }
         let detector = self.driver.machine();
         let (answered, probing) = (detector.counters().probes_answered, detector.probing());
         if let Some((seq, before, span)) = &self.probe

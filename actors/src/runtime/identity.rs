@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::links::Links;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 
@@ -35,6 +36,7 @@ pub struct Identity {
     /// Both parts change at once: a new generation without its deadline would end its first handlers
     /// before they began.
     lease: ArcSwap<Lease>,
+    links: ArcSwap<Links>,
 }
 
 impl Identity {
@@ -54,6 +56,7 @@ impl Identity {
             process: None,
             gossip,
             lease: ArcSwap::from_pointee(lease),
+            links: ArcSwap::default(),
         }
     }
 
@@ -81,6 +84,16 @@ impl Identity {
     pub fn lease_holds(&self, generation: Generation, now: Instant) -> bool {
         let lease = self.lease.load();
         lease.generation == generation && now < lease.deadline
+    }
+
+    /// Returns the live nodes that this node reaches only through the store.
+    pub fn links(&self) -> Arc<Links> {
+        self.links.load_full()
+    }
+
+    /// Publishes the unlinked nodes. Only the lease keeper calls this.
+    pub fn set_links(&self, links: Arc<Links>) {
+        self.links.store(links);
     }
 
     /// A lease was granted or renewed. Only its keeper sets it.

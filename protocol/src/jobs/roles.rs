@@ -10,11 +10,15 @@
 //! | responds to an announcement | the job's node, or else any member of the group | It spreads the claims. |
 //! | reruns crash suspects | the group's last member | The poller should stay available. |
 //! | looks for unserved handlers | the mesh's first member | The answer is the same for all groups. |
+//!
+//! [Unlinked](crate::links) nodes count as members. The first two roles are never left to one, because
+//! its crash would go unnoticed for most of a lease term.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::handlers::{HandlerSet, HandlersDigest};
 use crate::id::NodeId;
+use crate::links::Links;
 use crate::member::{Member, MemberState};
 
 /// What the roles depend on of another present member.
@@ -24,20 +28,31 @@ pub struct Colleague {
     pub handlers: HandlersDigest,
     /// Whether it may have crashed.
     pub is_suspect: bool,
+    /// Whether this node reaches it directly.
+    pub is_linked: bool,
 }
 
 impl Colleague {
-    /// Lists the present `members` other than `me`.
+    /// Lists the present `members` other than `me`, and the unlinked nodes.
     pub fn all<'a>(
         me: &NodeId,
         members: impl IntoIterator<Item = &'a Member>,
+        links: &Links,
     ) -> BTreeMap<NodeId, Self> {
         let others = members.into_iter().filter(|it| it.id != *me && it.is_present());
         let colleague = |it: &Member| Self {
             handlers: it.handlers,
             is_suspect: it.state == MemberState::Suspect,
+            is_linked: true,
         };
-        others.map(|it| (it.id.clone(), colleague(it))).collect()
+        let mut all: BTreeMap<_, _> = others.map(|it| (it.id.clone(), colleague(it))).collect();
+        for (node, it) in links.unlinked() {
+            all.insert(
+                node.clone(),
+                Self { handlers: it.handlers, is_suspect: false, is_linked: false },
+            );
+        }
+        all
     }
 }
 
@@ -50,6 +65,7 @@ pub struct Roles {
     mesh_peers: usize,
     /// The other members of each group, in the order of their names.
     groups: BTreeMap<HandlersDigest, Vec<NodeId>>,
+    unlinked: BTreeSet<NodeId>,
     is_poller: bool,
     is_first: bool,
 }
@@ -62,9 +78,12 @@ impl Roles {
             groups.entry(colleague.handlers).or_default().push(node.clone());
         }
         let mut before = others.range(..me.clone()).map(|(_, colleague)| colleague).peekable();
+        let unlinked = others.iter().filter(|(_, it)| !it.is_linked);
         Self {
             is_first: before.peek().is_none(),
-            is_poller: before.all(|it| it.handlers != here.digest() || it.is_suspect),
+            is_poller: before
+                .all(|it| it.handlers != here.digest() || it.is_suspect || !it.is_linked),
+            unlinked: unlinked.map(|(node, _)| node.clone()).collect(),
             here: here.digest(),
             has_handlers: !here.is_empty(),
             mesh_peers: others.len(),
@@ -81,6 +100,11 @@ impl Roles {
     /// Returns `true` if `node` is this node or another present member.
     pub fn is_member(&self, node: &NodeId) -> bool {
         *node == self.me || self.groups.values().any(|group| group.binary_search(node).is_ok())
+    }
+
+    /// Returns the members that this node reaches only through the store.
+    pub fn unlinked(&self) -> &BTreeSet<NodeId> {
+        &self.unlinked
     }
 
     /// Returns the other members of the group. Nodes without handlers form no group.
@@ -113,10 +137,12 @@ impl Roles {
 
     /// Returns `true` if this node responds to the announcement of a job with the affinity `node`.
     pub fn is_picked(&self, node: Option<&NodeId>, ticket: u64) -> bool {
+        let linked = || self.group().iter().filter(|it| !self.unlinked.contains(*it));
+        let rank = linked().filter(|it| **it < self.me).count();
         self.has_handlers
-            && match node.filter(|node| **node == self.me || self.group().contains(node)) {
+            && match node.filter(|node| **node == self.me || linked().any(|it| it == *node)) {
                 Some(node) => *node == self.me,
-                None => ticket % (self.group().len() as u64 + 1) == self.rank() as u64,
+                None => ticket % (linked().count() as u64 + 1) == rank as u64,
             }
     }
 
@@ -141,8 +167,11 @@ mod tests {
         let set = |name| handlers(&[if ["a", "e"].contains(&name) { "other" } else { "digest" }]);
         ["b", "c", "d"].map(|me| {
             let others = ["a", "b", "c", "d", "e"].into_iter().filter(|name| *name != me);
-            let colleague =
-                |name| Colleague { handlers: set(name).digest(), is_suspect: name == suspect };
+            let colleague = |name| Colleague {
+                handlers: set(name).digest(),
+                is_suspect: name == suspect,
+                is_linked: true,
+            };
             Roles::new(node(me), &set(me), &others.map(|it| (node(it), colleague(it))).collect())
         })
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::id::{Generation, NodeId};
+use crate::id::{Generation, NodeId, Owner};
 use crate::limits::STRANGER_REPLIES_MAX;
 use crate::load::LoadReport;
 use crate::machine::Machine;
@@ -34,6 +34,7 @@ mod others;
 mod probes;
 mod relay;
 mod round;
+mod silence;
 
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ use others::Others;
 use probes::{Probe, Probes};
 use relay::{Asker, Relays};
 use round::Round;
+use silence::Silence;
 
 /// Members that are told of a departure at once, and again each period while the node still runs.
 const LEAVE_FANOUT: usize = 8;
@@ -96,6 +98,7 @@ pub struct Detector {
     informants: BTreeMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
+    silence: Silence,
     parts: Parts,
     period_at: Option<Instant>,
     /// When news is told that no ping has taken along yet.
@@ -127,6 +130,7 @@ impl Detector {
             informants: BTreeMap::new(),
             health: Health::default(),
             isolation: Isolation::default(),
+            silence: Silence::default(),
             parts: Parts::default(),
             period_at: None,
             news_at: None,
@@ -188,6 +192,11 @@ impl Detector {
     /// Indirect probes in flight for others.
     pub fn open_relays(&self) -> usize {
         self.relays.len()
+    }
+
+    /// Returns the members that leave pings unanswered, if they have changed since the last call.
+    pub fn take_silent(&mut self) -> Option<BTreeSet<Owner>> {
+        self.silence.take_change()
     }
 
     // Inputs.
@@ -322,6 +331,7 @@ impl Detector {
         }
         self.probes.forget(id, None);
         self.round_trips.forget(id);
+        self.silence.forget(id);
         self.suspicions.stop(id);
         self.accused.remove(id);
         self.composer.queue.forget(id);
@@ -401,6 +411,7 @@ impl Detector {
     }
 
     fn take_ack(&mut self, now: Instant, seq: u32, sender: &Sender) {
+        self.silence.forget(&sender.node);
         if let Some(asker) = self.relays.answered(seq, &sender.node) {
             let body = Body::AckRelay { seq: asker.seq, target: sender.clone() };
             self.transmit(now, asker.addr, &asker.id, None, body, Piggyback::All);
@@ -536,6 +547,7 @@ impl Detector {
 
     fn probe_indirectly(&mut self, now: Instant, seq: u32, probe: &Probe) {
         let (target, addr) = (&probe.target, probe.process.gossip);
+        self.silence.missed(target, probe.process.generation);
         let helpers =
             self.peers.choose(&mut self.rng, self.config.indirect_ping_count, Some(target));
         self.stream_id += 1;

@@ -21,6 +21,7 @@ pub mod members;
 mod messages;
 pub mod parts;
 pub mod records;
+pub mod ring_members;
 pub mod round_trip;
 pub mod suspicion;
 mod sync;

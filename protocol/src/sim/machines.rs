@@ -1,6 +1,8 @@
 //! Combines the state machines of one node behind a single set of inputs and outputs.
 
 use crate::id::Generation;
+use crate::jobs::lease;
+use crate::links::Observation;
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
@@ -123,6 +125,14 @@ impl Machines {
             }
             Input::Detector(input) => self.detector.handle(now, input),
             Input::Members(input) => self.members.handle(now, input),
+        }
+        if let Some(jobs) = &mut self.jobs
+            && let Some(silent) = self.detector.take_silent()
+        {
+            jobs.handle(
+                now,
+                jobs::Message::Leases(lease::Input::Link(Observation::Silent(silent))),
+            );
         }
     }
 

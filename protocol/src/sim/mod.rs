@@ -31,7 +31,7 @@ mod world;
 
 pub use host::{End, Host, HostIx};
 pub use machines::{Input, Machines, Output, Waiter};
-pub use network::{Faults, Network};
+pub use network::{Faults, Firewall, Network};
 pub use run::{RUNS, for_seeds};
 pub use state::{Order, Path, StealStep, Wanted};
 pub use store::{Applied, Change, Sabotage, StoreFaults};

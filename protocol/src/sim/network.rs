@@ -55,11 +55,24 @@ impl Faults {
     }
 }
 
+/// What a firewall between all hosts drops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Firewall {
+    /// UDP.
+    Datagrams,
+    /// TCP.
+    Streams,
+    /// Both, as on a hosting platform. This is no fault, so jobs must start as promptly as ever.
+    Everything,
+}
+
 /// Links between hosts, by their index.
 #[derive(Debug)]
 pub struct Network {
     /// Faults of every link.
     pub faults: Faults,
+    /// It stays when the faults end.
+    pub firewall: Option<Firewall>,
     blocked: BTreeSet<(usize, usize)>,
     /// Nothing passes between these and the others.
     apart: BTreeSet<usize>,
@@ -67,7 +80,7 @@ pub struct Network {
 
 impl Network {
     pub(super) fn new(faults: Faults) -> Self {
-        Self { faults, blocked: BTreeSet::new(), apart: BTreeSet::new() }
+        Self { faults, firewall: None, blocked: BTreeSet::new(), apart: BTreeSet::new() }
     }
 
     /// Lets nothing pass from one host to another; the way back is another link.
@@ -87,10 +100,17 @@ impl Network {
     }
 
     pub(super) fn is_cut(&self) -> bool {
-        !self.blocked.is_empty() || !self.apart.is_empty()
+        !self.blocked.is_empty()
+            || !self.apart.is_empty()
+            || self.firewall.is_some_and(|it| it != Firewall::Everything)
     }
 
+    /// Returns `true` if a stream passes.
     pub(super) fn is_open(&self, from: usize, to: usize) -> bool {
+        self.has_route(from, to) && self.firewall.is_none_or(|it| it == Firewall::Datagrams)
+    }
+
+    fn has_route(&self, from: usize, to: usize) -> bool {
         !self.blocked.contains(&(from, to))
             && (self.apart.is_empty() || self.apart.contains(&from) == self.apart.contains(&to))
     }
@@ -102,7 +122,8 @@ impl Network {
         from: usize,
         to: usize,
     ) -> Vec<Duration> {
-        if !self.is_open(from, to) || rng.f64() < self.faults.loss {
+        let is_dropped = self.firewall.is_some_and(|it| it != Firewall::Streams);
+        if is_dropped || !self.has_route(from, to) || rng.f64() < self.faults.loss {
             return Vec::new();
         }
         let copies = if rng.f64() < self.faults.duplication { 2 } else { 1 };

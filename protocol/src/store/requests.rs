@@ -437,6 +437,8 @@ pub struct LeaseRow {
     pub gossip: Option<SocketAddr>,
     /// Names its process, to those on its machine.
     pub process: Option<String>,
+    /// The digest of its handlers and queues.
+    pub handlers: HandlersDigest,
 }
 
 /// Ends the lease of a generation that was seen not to renew: reaped if `renewals` is still the same,

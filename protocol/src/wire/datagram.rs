@@ -19,6 +19,7 @@ use crate::limits::{
     DATAGRAM_BODY_BYTES_MAX, DATAGRAM_BYTES_MAX, DATAGRAM_DECODE_BYTES_MAX, DATAGRAM_HEADER_BYTES,
     DATAGRAM_ITEMS_MAX, FINISHED_IDS_MAX,
 };
+use crate::links::LinkReport;
 use crate::load::LoadReport;
 use crate::member::Member;
 use crate::survey::Survey;
@@ -244,6 +245,8 @@ pub enum Body {
     Updates,
     /// A request for failure rates, or its answer. Older nodes drop it.
     Survey(Survey),
+    /// A report about the link to the receiver. Older nodes drop it.
+    Unlinked(LinkReport),
 }
 
 /// Why bytes are not a datagram for this node.

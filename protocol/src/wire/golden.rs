@@ -19,6 +19,7 @@ use crate::id::{
 };
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
 use crate::limits::FRAME_DECODE_BYTES_MAX;
+use crate::links::LinkReport;
 use crate::load::{Load, LoadReport};
 use crate::member::{Member, MemberState};
 use crate::survey::{JobScope, Survey, Tally};
@@ -138,6 +139,8 @@ fn every_body_of_a_datagram() {
     let scope = |tenant| JobScope::new(HandlerName::new("h").unwrap(), tenant);
     let (tenant, tally) = (Tenant::new("t").ok(), Tally { succeeded: 2, failed: 3 });
     golden(Survey::Report { scope: scope(tenant), tally }, "01 0168 01 0174 02 03");
+    golden(LinkReport::ConnectFailed, "01");
+    golden(LinkReport::NoStreams, "02");
     let bodies = [
         (Body::Ping { seq: 7, to: node("b") }, "00070162"),
         (Body::Ack { seq: 7 }, "0107"),
@@ -151,6 +154,7 @@ fn every_body_of_a_datagram() {
         (Body::Cancelled, "09"),
         (Body::Updates, "0a"),
         (Body::Survey(Survey::Request { scope: scope(None), within_ms: 7 }), "0b 00 0168 00 07"),
+        (Body::Unlinked(LinkReport::Unreachable), "0c 00"),
     ];
     for (number, (body, bytes)) in bodies.into_iter().enumerate() {
         // A new variant does not compile here until it has its bytes above.
@@ -167,6 +171,7 @@ fn every_body_of_a_datagram() {
             Body::Cancelled => 9,
             Body::Updates => 10,
             Body::Survey(_) => 11,
+            Body::Unlinked(_) => 12,
         };
         assert_eq!(place, number);
         golden(body, bytes);

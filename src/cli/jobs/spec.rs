@@ -183,7 +183,14 @@ mod tests {
     fn a_key_leads_to_the_node_that_owns_it_and_others_are_spread() {
         let lease = |name: &str| {
             let owner = Owner { node: NodeId::new(name).unwrap(), generation: Default::default() };
-            LeaseRow { owner, renewals: 0, reaped: false, gossip: None, process: None }
+            LeaseRow {
+                owner,
+                renewals: 0,
+                reaped: false,
+                gossip: None,
+                process: None,
+                handlers: Default::default(),
+            }
         };
         let leases = vec![lease("a"), lease("b"), lease("c")];
         let maker = Maker::new(JobJson::parse(br#"{"handler":"h"}"#).unwrap(), leases);

@@ -5,6 +5,7 @@
 //! therefore neither roll back a renewal nor delay the takeover of a dead node's jobs.
 
 use actix_rt::time::Instant;
+use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner, StoreId};
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::store::rules::{LeaseEnd, next_generation};
@@ -27,10 +28,10 @@ use super::task::Task;
 use super::upkeep::{settle_rest, tidy};
 
 const LEASE: &str = "
-    SELECT id, generation, renewals, reaped, gossip, process FROM meshwork.nodes
+    SELECT id, generation, renewals, reaped, gossip, process, handlers FROM meshwork.nodes
     WHERE id = $1 AND generation > 0";
 const LEASES: &str = "
-    SELECT id, generation, renewals, reaped, gossip, process FROM meshwork.nodes
+    SELECT id, generation, renewals, reaped, gossip, process, handlers FROM meshwork.nodes
     WHERE NOT reaped ORDER BY id";
 const LOCK_LEASE: &str = "SELECT meshwork.lock_lease($1, true)";
 /// Ends the exchanges of an expired lease that have been running for long. The server cannot commit an exchange
@@ -274,5 +275,6 @@ fn lease(row: &Row) -> Result<LeaseRow, RowError> {
         reaped: row.try_get(3)?,
         gossip: row.try_get::<_, Option<&str>>(4)?.map(str::parse).transpose()?,
         process: row.try_get(5)?,
+        handlers: HandlersDigest(unsigned(row.try_get(6)?)?),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::handlers::HandlerSet;
+use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Tenant};
 use meshwork_protocol::job::{Cause, Claim, JobState};
 use meshwork_protocol::progress::Progress;
@@ -90,7 +90,7 @@ impl Operation for LeaseOf {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection
             .prepare_cached(
-                "SELECT id, generation, renewals, reaped, gossip, process FROM nodes
+                "SELECT id, generation, renewals, reaped, gossip, process, handlers FROM nodes
                  WHERE id = ?1 AND generation > 0",
             )?
             .query_row([self.node.as_str()], lease)
@@ -105,7 +105,7 @@ impl Operation for Leases {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection
             .prepare_cached(
-                "SELECT id, generation, renewals, reaped, gossip, process FROM nodes
+                "SELECT id, generation, renewals, reaped, gossip, process, handlers FROM nodes
                  INDEXED BY meshwork_live_nodes WHERE reaped = 0 ORDER BY id",
             )?
             .query_map([], lease)?
@@ -125,6 +125,7 @@ fn lease(row: &Row<'_>) -> rusqlite::Result<LeaseRow> {
         renewals: unsigned(row, 2)?,
         reaped: row.get(3)?,
         process: row.get(5)?,
+        handlers: HandlersDigest(unsigned(row, 6)?),
         gossip: gossip
             .map_err(|e| rusqlite::Error::FromSqlConversionFailure(4, Type::Text, Box::new(e)))?,
     })

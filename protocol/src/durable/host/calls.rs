@@ -146,7 +146,8 @@ impl Host {
     // Other nodes.
 
     pub(super) fn is_linked(&self, node: &NodeId) -> bool {
-        self.unlinked.get(node).is_none_or(|until| *until <= self.now)
+        !self.mesh.roles.unlinked().contains(node)
+            && self.unlinked.get(node).is_none_or(|until| *until <= self.now)
     }
 
     /// Returns the first node on the ring that can run a message and can be reached.

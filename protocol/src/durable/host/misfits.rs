@@ -1,6 +1,6 @@
 //! Leaves an actor to a node whose code fits its state, as during a rolling deployment.
 //!
-//! | the state | a peer can read all of it | no peer can |
+//! | the state | a linked peer can read all of it | no linked peer can |
 //! |---|---|---|
 //! | has unknown fields | The messages go to that peer. | They run here, and the fields are shelved. |
 //! | cannot be read | The messages go to that peer. | They wait in the store, and visit each node in turn. |
@@ -50,7 +50,8 @@ impl Host {
     }
 
     fn peers_for(&self, job: &JobSpec) -> impl Iterator<Item = &NodeId> {
-        self.mesh.router.peers().serving(HandlerQueue::of(job))
+        let serving = self.mesh.router.peers().serving(HandlerQueue::of(job));
+        serving.filter(|node| !self.mesh.roles.unlinked().contains(*node))
     }
 
     pub(super) fn misfit(&mut self, actor: &mut Actor, symptom: u64, error: Option<String>) {

@@ -27,6 +27,8 @@ pub(super) struct Budget {
     credits: usize,
     /// The number of reservations, by the time at which they were made.
     reservations: BTreeMap<Instant, usize>,
+    /// The credits that the reservations hold.
+    reserved: usize,
     in_executor: usize,
     /// The urgent jobs that are in the executor or reserved for.
     urgent: usize,
@@ -37,6 +39,10 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn credits(&self) -> usize {
         self.credits
+    }
+
+    pub(super) fn reserved(&self) -> usize {
+        self.reserved
     }
 
     pub(super) fn in_executor(&self) -> usize {
@@ -68,6 +74,7 @@ impl Budget {
     pub(super) fn reserve(&mut self, at: Instant, jobs: usize, is_urgent: bool) -> Reservation {
         let credits = jobs.min(self.credits);
         self.credits -= credits;
+        self.reserved += credits;
         self.urgent += usize::from(is_urgent);
         *self.reservations.entry(at).or_default() += 1;
         Reservation { at, credits, is_urgent }
@@ -76,6 +83,7 @@ impl Budget {
     /// Ends a reservation. The jobs that its request has started then [enter](Self::enter) as usual.
     pub(super) fn settle(&mut self, Reservation { at, credits, is_urgent }: Reservation) {
         self.credits += credits;
+        self.reserved -= credits;
         self.urgent -= usize::from(is_urgent);
         match self.reservations.get_mut(&at) {
             Some(count) if *count > 1 => *count -= 1,

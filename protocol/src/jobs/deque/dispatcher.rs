@@ -12,6 +12,7 @@
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
 //! | `hosted.rs` | what the host of durable actors is told |
 //! | `steals.rs` | what thieves are offered |
+//! | `unlinked.rs` | how few jobs the node takes beside peers that cannot steal |
 //!
 //! `docs/internals/scheduler.md` explains the design.
 
@@ -23,6 +24,7 @@ mod inserts;
 mod releases;
 mod starts;
 mod steals;
+mod unlinked;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -40,6 +42,7 @@ use super::offers::InTransit;
 use super::order::Deque;
 use super::places::Places;
 use super::spilled::Spilled;
+use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
 use crate::fair::{Overload, Sharing};
 use crate::handlers::{HandlerSet, HandlersDigest};
@@ -53,7 +56,8 @@ use crate::jobs::placement::{KnownHandlers, Placement};
 use crate::jobs::polling::{News, PollConfig, Poller};
 use crate::jobs::roles::{Colleague, Roles};
 use crate::limits::{
-    AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, STEAL_BATCH_MAX,
+    AFFINITY_WAIT, DEQUE_CAPACITY_MAX, LIFELINES_MAX, OFFER_EXPIRY, RETAKE_RETRY, RIVAL_CHECK,
+    STEAL_BATCH_MAX,
 };
 use crate::machine::{Machine, take_batch};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
@@ -195,6 +199,11 @@ pub struct Dispatcher {
     was_busy: bool,
     /// When to release the queued jobs that the node's load hides from thieves.
     release_hidden_at: Option<Instant>,
+    /// The unlinked peers that have one of this node's handlers.
+    unlinked: Vec<NodeId>,
+    surplus: Surplus,
+    /// The most jobs that share a slot, among the jobs of the last claim or steal.
+    chunk_size: usize,
 
     counters: DequeCounters,
     effects: VecDeque<Effect>,
@@ -255,6 +264,9 @@ impl Dispatcher {
             may_steal: true,
             was_busy: false,
             release_hidden_at: None,
+            unlinked: Vec::new(),
+            surplus: Surplus::default(),
+            chunk_size: 1,
             counters: DequeCounters::default(),
             effects: VecDeque::new(),
             to_executor: Vec::new(),
@@ -346,6 +358,10 @@ impl Dispatcher {
         self.placement.leave();
         self.return_handover();
         let gathered = self.gathering.take_where(|_| true);
+        if !self.unlinked.is_empty() {
+            // They hear of no departure. The delay lets the release reach the store first.
+            self.wake_peers(Nudge { due_in: RIVAL_CHECK, ..Nudge::WAKE });
+        }
         gathered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
     }
 
@@ -363,12 +379,12 @@ impl Dispatcher {
                 self.feed_executor(now);
             }
             self.release_hidden(now);
+            self.release_surplus(now);
             if self.claim.is_none() {
                 self.seek_work(now);
             }
             if self.poller.take_wake(now, &self.roles) {
-                let wake = |node: &NodeId| Effect::Send(node.clone(), Nudge::WAKE.to_peer());
-                self.effects.extend(self.roles.group().iter().map(wake));
+                self.wake_peers(Nudge::WAKE);
             }
             if std::mem::take(&mut self.has_grown) {
                 self.hint(now);
@@ -558,6 +574,7 @@ impl Machine for Dispatcher {
             }
         }
         if changes_mesh {
+            self.review_unlinked();
             self.share_mesh();
         }
         self.advance(now);
@@ -599,6 +616,7 @@ impl Machine for Dispatcher {
             self.gathering.poll_timeout(),
             self.poller.poll_timeout(&self.roles),
             self.release_hidden_at,
+            self.surplus.poll_timeout(),
         ];
         let always = [
             self.transit.next_deadline(),

@@ -79,6 +79,11 @@ impl Places {
         Some(if self.is_stalled { 0 } else { pace.jobs_within(wait / 2) })
     }
 
+    /// Returns `true` if a job was released for lack of a slot, and no handler has returned since.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
     /// Notes the jobs of a claim.
     pub(super) fn claimed(&mut self, now: Instant, jobs: &[ClaimedJob]) {
         for (seen_at, (permit, _)) in self.seen_at.iter_mut().zip(WAITS) {

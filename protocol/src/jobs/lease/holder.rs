@@ -1,10 +1,12 @@
 //! The state machine that manages a node's lease across generations. It renews the lease, registers
 //! a new generation when the lease is lost, and monitors the leases of other nodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::LeaseConfig;
 use super::held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
+use super::link_watch::{LinkEffect, LinkWatch};
 use super::observer::{Observer, ObserverEffect, ReapOutcome};
 use super::orphans::{Orphans, OrphansEffect};
 use crate::id::{Generation, JobId, NodeId, Owner};
@@ -12,6 +14,7 @@ use crate::job::{Claim, ClaimedJob, Disposition};
 use crate::jobs::audit::Audit;
 use crate::jobs::nudge::Nudge;
 use crate::limits::LAPSE_PAUSE;
+use crate::links::{LinkReport, Links, Observation};
 use crate::machine::Machine;
 use crate::member::MemberState;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
@@ -66,6 +69,8 @@ pub enum Input {
     },
     /// Gossip reports the state of a member.
     Member(NodeId, MemberState),
+    /// This node or a peer has observed something about a link.
+    Link(Observation),
     /// The node has held a job since it last reported this.
     Activity,
     /// An insert, a claim or a transfer has failed, or the store has reconnected. The lease may be
@@ -162,6 +167,10 @@ pub enum Effect {
     ReleaseUnstarted(Owner),
     /// Notify a member, which may be this node, that the store has jobs.
     Nudge(NodeId, Nudge),
+    /// The unlinked nodes have changed.
+    Links(Arc<Links>),
+    /// Send a peer this report about its link.
+    ReportLink(NodeId, LinkReport),
     /// Another node's lease was ended by this one, and its jobs are requeued.
     Reaped {
         /// The lease's owner.
@@ -226,6 +235,7 @@ pub struct LeaseHolder {
     me: Owner,
     stage: Stage,
     observer: Observer,
+    link_watch: LinkWatch,
     orphans: Orphans,
     effects: VecDeque<Effect>,
 }
@@ -245,6 +255,7 @@ impl LeaseHolder {
         let mut holder = Self {
             stage: Stage::Held(HeldLease::new(config, sent_at)),
             observer: Observer::new(config, me.clone(), seed, now),
+            link_watch: LinkWatch::new(config, me.node.clone()),
             orphans: Orphans::new(config, now),
             config,
             me,
@@ -355,12 +366,14 @@ impl LeaseHolder {
 
     /// Notifies every member of requeued jobs, because their handlers are not known here.
     fn nudge_all(&mut self, nudge: Nudge) {
-        let members = self.observer.present().chain([&self.me.node]);
+        let unlinked = self.link_watch.links().unlinked().map(|(node, _)| node);
+        let others: BTreeSet<&NodeId> = self.observer.present().chain(unlinked).collect();
+        let members = others.into_iter().chain([&self.me.node]);
         self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }
 
     /// Takes over the effects of its parts, the own lease's first.
-    fn collect(&mut self) {
+    fn collect(&mut self, now: Instant) {
         let generation = self.me.generation;
         while let Stage::Held(lease) = &mut self.stage
             && let Some(effect) = lease.poll_effect()
@@ -375,6 +388,13 @@ impl LeaseHolder {
                 }
             }
         }
+        while let Some(effect) = self.link_watch.poll_effect() {
+            self.effects.push_back(match effect {
+                LinkEffect::Changed(links) => Effect::Links(links),
+                LinkEffect::Send(node, report) => Effect::ReportLink(node, report),
+            });
+        }
+        self.observer.set_unlinked(now, !self.link_watch.links().is_complete());
         while let Some(effect) = self.observer.poll_effect() {
             self.effects.push_back(match effect {
                 ObserverEffect::Scan => Effect::ListLeases,
@@ -430,6 +450,7 @@ impl Machine for LeaseHolder {
                 }
             }
             Input::Leases(Ok(rows)) => {
+                self.link_watch.handle_leases(now, &rows);
                 let live = rows.into_iter().filter(|row| !row.reaped);
                 self.observer.handle_leases(now, live.map(|row| (row.owner, row.renewals)));
             }
@@ -449,12 +470,22 @@ impl Machine for LeaseHolder {
                     self.effects.push_back(Effect::Adopt { jobs });
                 }
             }
-            Input::Member(node, state) => self.observer.handle_member(now, &node, state),
+            Input::Member(node, state) => {
+                self.link_watch.handle_member(now, &node, state);
+                self.observer.handle_member(now, &node, state);
+            }
+            Input::Link(observation) => {
+                // The sender's lease may have begun or ended since the last scan.
+                if matches!(observation, Observation::Report(..)) {
+                    self.observer.scan_soon(now);
+                }
+                self.link_watch.observe(now, observation);
+            }
             // Answers to an older generation, and answers that failed: the next listing comes by
             // itself.
             Input::Renewed { .. } | Input::Leases(Err(_)) | Input::Readopted { .. } => {}
         }
-        self.collect();
+        self.collect(now);
     }
 
     fn handle_timeout(&mut self, now: Instant) {
@@ -466,9 +497,10 @@ impl Machine for LeaseHolder {
             }
             _ => {}
         }
+        self.link_watch.handle_timeout(now);
         self.observer.handle_timeout(now);
         self.orphans.handle_timeout(now);
-        self.collect();
+        self.collect(now);
     }
 
     fn poll_effect(&mut self) -> Option<Effect> {
@@ -481,7 +513,12 @@ impl Machine for LeaseHolder {
             Stage::Waiting { at, .. } => Some(*at),
             Stage::Cancelling { .. } | Stage::Registering { .. } | Stage::Yielded => None,
         };
-        [own, self.observer.poll_timeout(), self.orphans.poll_timeout()].into_iter().flatten().min()
+        let parts = [
+            self.observer.poll_timeout(),
+            self.orphans.poll_timeout(),
+            self.link_watch.poll_timeout(),
+        ];
+        parts.into_iter().chain([own]).flatten().min()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Leases, which limit how long a node's claims stay valid without comparing the clocks of two
 //! nodes.
 //!
-//! [`LeaseHolder`] manages a node's lease across generations, and has three parts. [`HeldLease`]
+//! [`LeaseHolder`] manages a node's lease across generations, and has four parts. [`HeldLease`]
 //! renews one lease and gives it up when renewals stop succeeding. [`Observer`] reaps (revokes) the
 //! leases of other nodes that have stopped renewing. [`Orphans`] repairs differences between
 //! the claims that the store records for this node and the jobs that the node holds.
+//! `LinkWatch` finds the nodes that have a lease but cannot be reached.
 //!
 //! Invariant: a lease is reaped only after its holder's own deadline has passed. The holder
 //! measures the term from when it sent a renewal, which is before any observer can see that
@@ -20,6 +21,7 @@
 
 mod held;
 mod holder;
+mod link_watch;
 mod observer;
 mod orphans;
 

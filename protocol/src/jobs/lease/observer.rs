@@ -79,6 +79,8 @@ pub struct Observer {
     is_answered: bool,
     /// Whether gossip has given a reason to scan since the last scan.
     is_alerted: bool,
+    /// Whether some node is unlinked. Only a scan shows that such a node has left.
+    has_unlinked: bool,
     /// The earliest time for the next scan, also when it is asked for.
     scan_floor: Instant,
     effects: VecDeque<ObserverEffect>,
@@ -108,6 +110,7 @@ impl Observer {
             next_scan: now,
             is_answered: false,
             is_alerted: false,
+            has_unlinked: false,
             scan_floor: now,
             effects: VecDeque::new(),
         }
@@ -208,7 +211,19 @@ impl Observer {
             self.release_unstarted();
         }
         if state == MemberState::Dead || (state == MemberState::Suspect && self.is_watcher()) {
-            (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
+            self.scan_soon(now);
+        }
+    }
+
+    /// Scans as soon as the spacing of scans allows.
+    pub(super) fn scan_soon(&mut self, now: Instant) {
+        (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
+        self.handle_timeout(now);
+    }
+
+    /// Sets whether some node is unlinked, in which case this node scans every period.
+    pub(super) fn set_unlinked(&mut self, now: Instant, has_unlinked: bool) {
+        if std::mem::replace(&mut self.has_unlinked, has_unlinked) != has_unlinked {
             self.handle_timeout(now);
         }
     }
@@ -222,7 +237,7 @@ impl Observer {
     /// When [`Observer::handle_timeout`] is due at the latest.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let is_watcher = self.is_watcher();
-        let next_scan = if is_watcher || self.is_alerted || !self.is_answered {
+        let next_scan = if is_watcher || self.has_unlinked || self.is_alerted || !self.is_answered {
             self.next_scan
         } else {
             self.next_scan + (self.config.term() * FALLBACK_SCAN_TERMS - self.config.period())

@@ -68,6 +68,7 @@ fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
         gossip: None,
         process: None,
         reaped: false,
+        handlers: Default::default(),
     };
     Applied { call: Call::Leases(Leases), leases: live.iter().map(lease).collect(), changes }
 }

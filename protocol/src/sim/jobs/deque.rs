@@ -40,8 +40,14 @@ impl Jobs {
                 self.dispatcher.audit(&mut audit);
                 self.post(Part::Deque, Message::AuditExecutor(audit));
             }
+            ToDeque::Links => {
+                let ring = self.ring_members.set_links(&self.ring, self.links.clone());
+                self.set_ring(now, ring);
+                self.refresh(now);
+            }
             ToDeque::Membership(event) => {
-                self.set_ring(now, &event);
+                let ring = self.ring_members.apply(&self.ring, &event);
+                self.set_ring(now, ring);
                 if matches!(event.change, Change::Died | Change::Left) {
                     self.dispatcher.handle(now, Input::PeerEnded(event.member.id));
                 }

@@ -9,6 +9,7 @@ use crate::jobs::{deque, executor, steal};
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;
+use crate::wire::datagram::Body;
 
 impl Jobs {
     pub(super) fn carry_leases(&mut self) {
@@ -70,6 +71,13 @@ impl Jobs {
                 }
                 Effect::Nudge(node, nudge) => {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
+                }
+                Effect::Links(links) => {
+                    self.links = links;
+                    self.post(Part::Leases, Message::Deque(ToDeque::Links));
+                }
+                Effect::ReportLink(node, report) => {
+                    self.outputs.push_back(Output::Hint(node, Body::Unlinked(report)));
                 }
                 Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);

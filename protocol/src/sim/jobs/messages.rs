@@ -13,6 +13,7 @@ use crate::jobs::deque::InsertBatch;
 use crate::jobs::executor::{self, Receipt, Serial};
 use crate::jobs::nudge::Nudge;
 use crate::jobs::{deque, lease, outcomes, steal};
+use crate::links::Observation;
 use crate::load::Load;
 use crate::membership::MembershipEvent;
 use crate::schedule;
@@ -133,6 +134,8 @@ pub enum ToDeque {
     Audit(Audit),
     /// A member changed.
     Membership(MembershipEvent),
+    /// The unlinked nodes have changed.
+    Links,
 }
 
 /// The store's response to a handler.
@@ -354,6 +357,10 @@ pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
         Body::Survey(survey) => {
             let survey = deque::Input::Survey(datagram.from.node.clone(), survey.clone());
             Message::Deque(ToDeque::Input(survey))
+        }
+        Body::Unlinked(report) => {
+            let report = Observation::Report(datagram.from.node.clone(), *report);
+            Message::Leases(lease::Input::Link(report))
         }
         Body::Cancelled => Message::Leases(lease::Input::JobCancelled),
         _ => return None,

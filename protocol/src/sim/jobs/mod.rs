@@ -44,11 +44,13 @@ use crate::jobs::quarantine::QuarantineChange;
 use crate::jobs::roles::Colleague;
 use crate::jobs::steal;
 use crate::jobs::steal::{RateLimit, StealConfig, Thief};
+use crate::links::Links;
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::member::Member;
 use crate::membership::MembershipEvent;
 use crate::membership::hash_ring::HashRing;
+use crate::membership::ring_members::RingMembers;
 use crate::schedule::Scheduler;
 use crate::store::{QueueSet, Registered, StoreResult};
 use crate::time::Instant;
@@ -118,6 +120,8 @@ pub struct Jobs {
     pub(super) now_ms: u64,
     lease: Lease,
     ring: HashRing,
+    ring_members: RingMembers,
+    pub(super) links: Arc<Links>,
     /// The present members, this node among them, as the member table published them last.
     table: BTreeMap<NodeId, Member>,
     rate: RateLimit,
@@ -213,6 +217,8 @@ impl Jobs {
             now_ms: 0,
             lease,
             ring: HashRing::new(8),
+            ring_members: RingMembers::default(),
+            links: Arc::default(),
             table: BTreeMap::new(),
             rate: RateLimit::new(config.steal_rate),
             inserts: PendingInserts::default(),
@@ -363,7 +369,7 @@ impl Jobs {
 
     /// What actors read from snapshots before they handle a message.
     fn refresh(&mut self, now: Instant) {
-        let others = Colleague::all(&self.me, self.table.values());
+        let others = Colleague::all(&self.me, self.table.values(), &self.links);
         self.dispatcher.handle(now, ToDispatcher::Members(others));
     }
 
@@ -399,8 +405,8 @@ impl Jobs {
         self.table.get(&sender.node).is_some_and(|m| m.generation == sender.generation)
     }
 
-    fn set_ring(&mut self, now: Instant, event: &MembershipEvent) {
-        if let Some(ring) = self.ring.apply(event) {
+    fn set_ring(&mut self, now: Instant, ring: Option<HashRing>) {
+        if let Some(ring) = ring {
             self.ring = ring.clone();
             self.dispatcher.handle(now, ToDispatcher::Ring(Arc::new(ring)));
         }

@@ -2,7 +2,9 @@
 
 use super::{Call, Jobs, Message, Output, Part, ToDeque, ToStealer};
 use crate::jobs::deque::{Input as ToDispatcher, Source};
-use crate::jobs::steal::{Effect, Input, TransferError};
+use crate::jobs::lease;
+use crate::jobs::steal::{AskError, Effect, Input, TransferError};
+use crate::links::Observation;
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, StoreError, Transfer};
 use crate::time::Instant;
@@ -13,6 +15,10 @@ impl Jobs {
             ToStealer::Input(input) => {
                 if matches!(input, Input::LeaseLost) {
                     self.outputs.push_back(Output::Disconnect);
+                }
+                if let Input::Offer { victim, answer: Err(AskError::Unreachable), .. } = &input {
+                    let failure = lease::Input::Link(Observation::ConnectFailed(victim.clone()));
+                    self.post(Part::Stealer, Message::Leases(failure));
                 }
                 self.thief.handle(now, input);
             }

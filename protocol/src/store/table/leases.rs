@@ -81,6 +81,7 @@ impl Apply<Register> for JobTable {
             reaped: false,
             gossip: m.gossip,
             process: m.process.clone(),
+            handlers: m.handlers.digest(),
         };
         self.nodes.insert(m.node.clone(), lease);
         self.departed.remove(&m.node);

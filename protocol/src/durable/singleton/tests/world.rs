@@ -184,6 +184,7 @@ impl World {
             reaped: !node.is_leased(self.now_ms),
             gossip: None,
             process: None,
+            handlers: Default::default(),
         });
         Reading { holder, lease, generation: reader.owner.generation, unix_ms: self.now_ms }
     }

@@ -121,7 +121,13 @@ impl Dispatcher {
         let queued = self.deque.may_begin();
         let is_short_of =
             |ahead: usize| queued <= ahead / 2 && self.budget.credits() + ahead > queued;
-        !self.closed && queued <= mark && self.places.jobs_ahead(&self.pace).is_none_or(is_short_of)
+        !self.closed && queued <= mark && self.jobs_ahead().is_none_or(is_short_of)
+    }
+
+    /// Returns how many jobs the deque may hold beyond the credits, or `None` if there is no bound.
+    fn jobs_ahead(&self) -> Option<usize> {
+        let of_limits = self.places.jobs_ahead(&self.pace);
+        of_limits.into_iter().chain(self.unlinked_ahead(self.chunk_size)).min()
     }
 
     /// Returns the number of jobs that the node needs to keep its slots busy. A claim takes no more
@@ -153,6 +159,9 @@ impl Dispatcher {
         }
         let above = news.priority.filter(|_| self.outranks(news.priority));
         let Some(above) = above.filter(|above| !self.places.defer(*above)) else { return 0 };
+        if self.has_enough_urgent() {
+            return 0;
+        }
         let has_permit = self.capacity.acquire_one(self.taken())
             || (self.give_way(now, |deque| deque.pop_below(above))
                 && self.capacity.acquire_one(self.taken()));
@@ -162,7 +171,7 @@ impl Dispatcher {
     /// Acquires up to `max` permits, and leaves some free for the jobs that are enqueued here. If none
     /// is free, jobs that a per-node limit holds up make room.
     pub(super) fn acquire(&mut self, now: Instant, max: usize) -> usize {
-        let room = self.places.jobs_ahead(&self.pace).map(|ahead| ahead + self.budget.credits());
+        let room = self.jobs_ahead().map(|ahead| ahead + self.budget.credits());
         let max = room.map_or(max, |room| max.min(room.saturating_sub(self.deque.may_begin())));
         if self.deque.is_holding() && self.taken() > self.capacity.max() * 3 / 4 {
             // Small claims would keep the slots waiting for the store.

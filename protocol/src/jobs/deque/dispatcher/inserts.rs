@@ -127,6 +127,7 @@ impl Dispatcher {
         let claim = is_due_here
             && obstacle.is_none()
             && !self.spilled.is_before(&spec.tenant, spec.priority)
+            && !self.would_hoard(&spec)
             && self.reserve_permit(now, &spec);
         if is_due_here && !claim {
             self.spilled.add(&spec.tenant, spec.priority);

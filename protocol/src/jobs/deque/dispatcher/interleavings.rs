@@ -317,7 +317,8 @@ impl Model {
         let input = match which {
             0 => Input::Ring(Arc::new(HashRing::from_members([node("a"), peer], 8))),
             1 => {
-                let colleague = Colleague { handlers: digest, is_suspect: n % 2 == 1 };
+                let colleague =
+                    Colleague { handlers: digest, is_suspect: n % 2 == 1, is_linked: true };
                 Input::Members(["t", "u", "v"].map(|name| (node(name), colleague)).into())
             }
             2 => Input::Notice(Notice::Announced { node: None, nudge, ticket: n.into() }),

@@ -22,7 +22,7 @@ enum Reason {
     Obstacle(Obstacle),
     /// Other jobs need their room in the deque.
     NoRoom,
-    /// They hold places of mesh-wide limits, and have waited too long for a slot.
+    /// They have waited too long for a slot, and hold places of mesh-wide limits or cannot be stolen.
     NoSlot,
 }
 
@@ -166,6 +166,23 @@ impl Dispatcher {
         };
         self.release(now, entries.into_iter().map(with_reason).collect());
         self.announce_release(now, priority);
+    }
+
+    /// Releases the jobs that wait longer than expected, if unlinked peers could run them.
+    pub(super) fn release_surplus(&mut self, now: Instant) {
+        let started = self.counters.local_pops;
+        let jobs = self.surplus.take_due(now, started, &self.deque);
+        if let Some(jobs) = jobs.filter(|jobs| !jobs.is_empty()) {
+            let entries = self.deque.take_where(|entry| jobs.contains(&entry.job.spec.id));
+            let with_reason = |entry: Entry| {
+                let obstacle = self.deque.gates().obstacle(&entry.job.spec);
+                (entry, obstacle.map_or(Reason::NoSlot, Reason::Obstacle))
+            };
+            let entries = entries.into_iter().map(with_reason).collect();
+            self.release(now, entries);
+            self.wake_peers(Nudge { due_in: RIVAL_CHECK, ..Nudge::WAKE });
+        }
+        self.surplus.watch(now, started, !self.unlinked.is_empty() && self.deque.stealable() > 0);
     }
 
     /// Returns claims to the store, and makes sure that some node claims the jobs again.

@@ -13,6 +13,10 @@ impl Dispatcher {
     pub(super) fn receive(&mut self, now: Instant, jobs: Vec<ClaimedJob>, stolen: bool) {
         if !jobs.is_empty() {
             self.exclusions.isolation.expects_suspects = jobs.iter().any(|job| job.is_suspect);
+            if !self.unlinked.is_empty() {
+                self.chunk_size =
+                    jobs.iter().map(|job| self.chunk_size_of(&job.spec)).fold(1, usize::max);
+            }
         }
         let mut entries = Vec::with_capacity(jobs.len());
         for job in jobs {
@@ -233,7 +237,7 @@ impl Dispatcher {
         }
         // A changed limit may have revoked the claim, and with it those of other jobs.
         self.poller.changed(None);
-        if left.job.permit != Permit::None {
+        if left.job.permit != Permit::None || !self.unlinked.is_empty() {
             self.give_up_place(now, left.job.spec.priority);
         }
     }

@@ -79,8 +79,9 @@ fn answer(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = Clai
 
 /// The other members, and the digests of their handlers.
 fn members<const N: usize>(it: &mut Dispatcher, ms: u64, others: [(&str, HandlersDigest); N]) {
-    let others =
-        others.map(|(name, handlers)| (node(name), Colleague { handlers, is_suspect: false }));
+    let others = others.map(|(name, handlers)| {
+        (node(name), Colleague { handlers, is_suspect: false, is_linked: true })
+    });
     it.handle(at_ms(ms), Input::Members(others.into()));
 }
 

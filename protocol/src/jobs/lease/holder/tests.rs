@@ -212,7 +212,14 @@ fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended()
     let other = first_owner("other");
     let row = |reaped| {
         let (gossip, process) = (None, None);
-        LeaseRow { owner: other.clone(), renewals: 7, reaped, gossip, process }
+        LeaseRow {
+            owner: other.clone(),
+            renewals: 7,
+            reaped,
+            gossip,
+            process,
+            handlers: Default::default(),
+        }
     };
     let mut holder = holder();
     holder.handle(at_ms(10), Input::Leases(Ok(vec![row(true)])));

@@ -151,6 +151,7 @@ pub(super) async fn each_registration_has_a_greater_generation(t: Subject) {
         reaped: false,
         gossip: Some("[::1]:7946".parse().unwrap()),
         process: None,
+        handlers: handlers().digest(),
     };
     assert_eq!(ask(&t.store, LeaseOf { node: node("a") }).await, Ok(Some(lease)));
 }
@@ -224,6 +225,7 @@ pub(super) async fn leases_are_listed_until_they_end(t: Subject) {
         reaped,
         gossip: None,
         process: None,
+        handlers: handlers().digest(),
     };
     assert_eq!(ask(&t.store, Leases).await, Ok(vec![row(&a, 0, false), row(&b, 2, false)]));
     assert_eq!(ask(&t.store, LeaseOf { node: c.node.clone() }).await, Ok(Some(row(&c, 0, true))));

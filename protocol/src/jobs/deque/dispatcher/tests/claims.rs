@@ -73,7 +73,8 @@ fn wait(it: &mut Dispatcher, ms: u64) -> Vec<String> {
 
 /// Adds `n` members, whose handlers differ from this node's.
 fn know_peers(it: &mut Dispatcher, n: u64) {
-    let colleague = |n| Colleague { handlers: HandlersDigest(n), is_suspect: n % 2 == 0 };
+    let colleague =
+        |n| Colleague { handlers: HandlersDigest(n), is_suspect: n % 2 == 0, is_linked: true };
     let others = (0..n).map(|n| (node(&format!("x{n}")), colleague(n))).collect();
     input(it, 0, Input::Members(others));
 }

@@ -44,10 +44,13 @@ impl Node {
         let handlers = handlers(&["digest"]).digest();
         let worker = |n| {
             let is_suspect = is_first_suspect && n == first;
-            (node(&format!("worker-{n}")), Colleague { handlers, is_suspect })
+            (node(&format!("worker-{n}")), Colleague { handlers, is_suspect, is_linked: true })
         };
         let mut others: BTreeMap<_, _> = (first..3).map(worker).collect();
-        others.insert(node("other"), Colleague { handlers: HandlersDigest(7), is_suspect: false });
+        others.insert(
+            node("other"),
+            Colleague { handlers: HandlersDigest(7), is_suspect: false, is_linked: true },
+        );
         others.remove(&self.it.owner.node);
         self.handle(Input::Members(others));
     }

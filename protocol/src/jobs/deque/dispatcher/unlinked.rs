@@ -1,0 +1,67 @@
+//! Bounds the deque of a node whose unlinked peers could run its jobs.
+//!
+//! Such peers cannot steal, so the store is the shared queue. The node takes jobs for its credits and
+//! for [`UNLINKED_AHEAD`] of work, which is none if jobs are long and a full deque if they are short.
+//! The other jobs stay unclaimed, and the node wakes its peers as it does with a full deque.
+
+use super::{Dispatcher, Effect};
+use crate::job::JobSpec;
+use crate::jobs::nudge::Nudge;
+use crate::limits::UNLINKED_AHEAD;
+
+impl Dispatcher {
+    /// Updates the unlinked peers that have one of this node's handlers.
+    pub(super) fn review_unlinked(&mut self) {
+        let (peers, unlinked) = (self.router.peers(), self.roles.unlinked().iter());
+        let unlinked: Vec<_> =
+            unlinked.filter(|it| peers.shares_a_handler_with(it)).cloned().collect();
+        if unlinked != self.unlinked {
+            // A peer that has left has not acted on its last nudges.
+            self.poller.changed(None);
+            self.unlinked = unlinked;
+        }
+    }
+
+    /// Returns how many jobs the deque may hold beyond the credits, if a credit starts `chunk_size`
+    /// jobs. Returns `None` if every peer can steal.
+    pub(super) fn unlinked_ahead(&self, chunk_size: usize) -> Option<usize> {
+        (!self.unlinked.is_empty()).then(|| {
+            let soon =
+                if self.places.is_stalled() { 0 } else { self.pace.jobs_within(UNLINKED_AHEAD) };
+            let in_chunks = self.budget.credits().saturating_mul(chunk_size - 1);
+            // Half of the result is a low-water mark, which may lie anywhere in the deque.
+            soon.saturating_add(in_chunks).min(2 * self.capacity.max())
+        })
+    }
+
+    /// Returns how many jobs like this one share a slot.
+    pub(super) fn chunk_size_of(&self, job: &JobSpec) -> usize {
+        self.gathering.rule(job).map_or(1, |rule| rule.max_jobs)
+    }
+
+    /// Returns `true` if a new job would wait here, out of the reach of a peer.
+    pub(super) fn would_hoard(&self, job: &JobSpec) -> bool {
+        if self.unlinked.is_empty() || job.pinned || self.is_quiet(job) {
+            return false;
+        }
+        let held = self.deque.may_begin() + self.capacity.reserved();
+        let credits = self.budget.credits() + self.budget.reserved();
+        self.unlinked_ahead(self.chunk_size_of(job)).is_some_and(|ahead| held >= credits + ahead)
+    }
+
+    /// Returns `true` if one more job that outranks the deque's lowest priority would be hoarded.
+    pub(super) fn has_enough_urgent(&self) -> bool {
+        self.unlinked_ahead(self.chunk_size).is_some_and(|ahead| {
+            let lowest = self.deque.lowest();
+            self.deque.entries().filter(|it| Some(it.job.spec.priority) > lowest).count() > ahead
+        })
+    }
+
+    /// Nudges the group, and the unlinked peers of other groups, which would otherwise steal.
+    pub(super) fn wake_peers(&mut self, nudge: Nudge) {
+        let group = self.roles.group();
+        let others = self.unlinked.iter().filter(|node| group.binary_search(node).is_err());
+        let peers = group.iter().chain(others);
+        self.effects.extend(peers.map(|node| Effect::Send(node.clone(), nudge.to_peer())));
+    }
+}

@@ -1,0 +1,277 @@
+//! Decides which live nodes are unlinked, by comparing the store's leases with the network.
+//!
+//! | a node with a lease | is unlinked |
+//! |---|---|
+//! | was never a member | after [`JOIN_GRACE`] |
+//! | was declared dead, or leaves pings unanswered | once it renews again, because it may have crashed |
+//! | reports twice that it cannot connect | for [`NO_STREAMS_KEPT`], on both sides |
+//!
+//! Failed connections are judged by their target, because a report that arrives shows that both
+//! nodes run. A node that has missed two renewals no longer counts as live. Only the speed of jobs
+//! depends on these verdicts, so a wrong one is harmless.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::LeaseConfig;
+use crate::handlers::HandlersDigest;
+use crate::id::{NodeId, Owner};
+use crate::limits::{CONNECT_FAILURES_WITHIN, JOIN_GRACE, MEMBERS_MAX, NO_STREAMS_KEPT};
+use crate::links::{Cause, LinkReport, Links, Observation, Unlinked};
+use crate::member::MemberState;
+use crate::store::LeaseRow;
+use crate::time::Instant;
+
+/// What a [`LinkWatch`] requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum LinkEffect {
+    /// Publish this snapshot. It precedes the reports whose route depends on it.
+    Changed(Arc<Links>),
+    Send(NodeId, LinkReport),
+}
+
+/// The lease of another node.
+#[derive(Clone, Copy, Debug)]
+struct Lease {
+    handlers: HandlersDigest,
+    renewals: u64,
+    /// When a listing first showed the lease, and its current renewals.
+    listed_at: Instant,
+    renewed_at: Instant,
+    is_overdue: bool,
+    /// The renewals in the first listing since the node stopped answering.
+    renewals_when_lost: Option<u64>,
+}
+
+/// The failed connections with a member.
+#[derive(Clone, Copy, Debug, Default)]
+struct Streams {
+    blocked_until: Instant,
+    /// Until when a failure counts as a repeated one.
+    doubted_until: Instant,
+}
+
+/// The evidence about each link of one node.
+#[derive(Debug)]
+pub(super) struct LinkWatch {
+    me: NodeId,
+    overdue_after: Duration,
+    leases: BTreeMap<Owner, Lease>,
+    /// Whether each member is present. An absent one is kept while it has a lease.
+    members: BTreeMap<NodeId, bool>,
+    silent: BTreeSet<Owner>,
+    /// Has only present members.
+    streams: BTreeMap<NodeId, Streams>,
+    links: Arc<Links>,
+    review_at: Option<Instant>,
+    effects: VecDeque<LinkEffect>,
+}
+
+impl LinkWatch {
+    pub(super) fn new(config: LeaseConfig, me: NodeId) -> Self {
+        Self {
+            me,
+            overdue_after: config.period() * 2,
+            leases: BTreeMap::new(),
+            members: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            streams: BTreeMap::new(),
+            links: Arc::default(),
+            review_at: None,
+            effects: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(super) fn handle_leases(&mut self, now: Instant, rows: &[LeaseRow]) {
+        let known = std::mem::take(&mut self.leases);
+        let others = rows.iter().filter(|row| !row.reaped && row.owner.node != self.me);
+        for row in others.take(MEMBERS_MAX) {
+            let mut lease = known.get(&row.owner).copied().unwrap_or(Lease {
+                handlers: row.handlers,
+                renewals: row.renewals,
+                listed_at: now,
+                renewed_at: now,
+                is_overdue: false,
+                renewals_when_lost: None,
+            });
+            if row.renewals > lease.renewals {
+                (lease.renewals, lease.renewed_at) = (row.renewals, now);
+            }
+            lease.is_overdue = now > lease.renewed_at + self.overdue_after;
+            // The review clears this if the node answers.
+            lease.renewals_when_lost.get_or_insert(lease.renewals);
+            self.leases.insert(row.owner.clone(), lease);
+        }
+        let leased: BTreeSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
+        self.members.retain(|node, is_present| *is_present || leased.contains(node));
+        self.review(now);
+    }
+
+    pub(super) fn handle_member(&mut self, now: Instant, node: &NodeId, state: MemberState) {
+        let is_present = matches!(state, MemberState::Alive | MemberState::Suspect);
+        if self.members.insert(node.clone(), is_present) != Some(is_present) {
+            self.streams.remove(node);
+            self.review(now);
+        }
+    }
+
+    pub(super) fn observe(&mut self, now: Instant, observation: Observation) {
+        match observation {
+            Observation::Silent(members) => self.silent = members,
+            Observation::ConnectFailed(node) => {
+                if self.is_present(&node) && !self.links.is_unlinked(&node) {
+                    self.effects.push_back(LinkEffect::Send(node, LinkReport::ConnectFailed));
+                }
+            }
+            Observation::Report(node, report) => self.reported(now, node, report),
+        }
+        self.review(now);
+    }
+
+    fn reported(&mut self, now: Instant, node: NodeId, report: LinkReport) {
+        if report == LinkReport::Unreachable || !self.is_present(&node) {
+            return;
+        }
+        let streams = self.streams.entry(node.clone()).or_default();
+        let is_repeated = report == LinkReport::ConnectFailed && now < streams.doubted_until;
+        if is_repeated || report == LinkReport::NoStreams {
+            streams.blocked_until = now + NO_STREAMS_KEPT;
+        }
+        streams.doubted_until = streams.blocked_until.max(now) + CONNECT_FAILURES_WITHIN;
+        self.effects.extend(is_repeated.then_some(LinkEffect::Send(node, LinkReport::NoStreams)));
+    }
+
+    fn is_present(&self, node: &NodeId) -> bool {
+        self.members.get(node) == Some(&true)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        if self.review_at.is_some_and(|at| at <= now) {
+            self.review(now);
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.review_at
+    }
+
+    pub(super) fn poll_effect(&mut self) -> Option<LinkEffect> {
+        self.effects.pop_front()
+    }
+
+    fn review(&mut self, now: Instant) {
+        let (mut unlinked, mut deadlines) = (Vec::new(), Vec::new());
+        for (owner, lease) in &mut self.leases {
+            let has_renewed = lease.renewals_when_lost.is_some_and(|it| it < lease.renewals);
+            let (cause, is_certain) = match self.members.get(&owner.node) {
+                None => {
+                    deadlines.push(lease.listed_at + JOIN_GRACE);
+                    (Cause::NoMember, lease.listed_at + JOIN_GRACE <= now)
+                }
+                Some(false) => (Cause::NoMember, has_renewed),
+                Some(true) if self.silent.contains(owner) => (Cause::NoDatagrams, has_renewed),
+                Some(true) => {
+                    lease.renewals_when_lost = None;
+                    let until = self.streams.get(&owner.node).map(|it| it.blocked_until);
+                    deadlines.extend(until);
+                    (Cause::NoStreams, until.is_some_and(|until| now < until))
+                }
+            };
+            if is_certain && !lease.is_overdue {
+                let (generation, handlers) = (owner.generation, lease.handlers);
+                unlinked.push((owner.node.clone(), Unlinked { generation, handlers, cause }));
+            }
+        }
+        self.review_at = deadlines.into_iter().filter(|at| now < *at).min();
+        self.publish(unlinked.into_iter().collect());
+    }
+
+    fn publish(&mut self, links: Links) {
+        if links == *self.links {
+            return;
+        }
+        let before = std::mem::replace(&mut self.links, Arc::new(links));
+        self.effects.push_back(LinkEffect::Changed(self.links.clone()));
+        for (node, _) in self.links.unlinked() {
+            if before.takes_datagrams(node) && !self.links.takes_datagrams(node) {
+                self.effects.push_back(LinkEffect::Send(node.clone(), LinkReport::Unreachable));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::deque::fixtures::{at_ms, node, owner};
+
+    /// Returns a watch that has listed the lease of `b`.
+    fn watch(is_member: bool) -> LinkWatch {
+        let mut it = LinkWatch::new(LeaseConfig::default(), node("a"));
+        assert_eq!(list(&mut it, 0, 0), None);
+        if is_member {
+            it.handle_member(at_ms(0), &node("b"), MemberState::Alive);
+        }
+        it
+    }
+
+    fn list(it: &mut LinkWatch, ms: u64, renewals: u64) -> Option<Cause> {
+        let row = |name| LeaseRow {
+            owner: owner(name),
+            renewals,
+            reaped: false,
+            gossip: None,
+            process: None,
+            handlers: HandlersDigest(7),
+        };
+        it.handle_leases(at_ms(ms), &[row("a"), row("b")]);
+        cause(it)
+    }
+
+    fn cause(it: &LinkWatch) -> Option<Cause> {
+        it.links().unlinked().next().map(|(_, peer)| peer.cause)
+    }
+
+    #[test]
+    fn stranger_is_unlinked_after_the_grace_and_while_it_renews() {
+        let mut it = watch(false);
+        assert_eq!(it.poll_timeout(), Some(at_ms(1_000)));
+        it.handle_timeout(at_ms(1_000));
+        let report = LinkEffect::Send(node("b"), LinkReport::Unreachable);
+        assert_eq!(it.effects, [LinkEffect::Changed(it.links.clone()), report]);
+        let causes = [(10_000, 0), (10_001, 0), (11_000, 1)].map(|(ms, n)| list(&mut it, ms, n));
+        assert_eq!(causes, [Some(Cause::NoMember), None, Some(Cause::NoMember)]);
+        it.handle_member(at_ms(12_000), &node("b"), MemberState::Alive);
+        assert_eq!((cause(&it), it.poll_timeout()), (None, None));
+    }
+
+    #[test]
+    fn lost_member_is_unlinked_only_if_it_renews_afterwards() {
+        let (mut dead, mut silent) = (watch(true), watch(true));
+        dead.handle_member(at_ms(6_000), &node("b"), MemberState::Dead);
+        silent.observe(at_ms(6_000), Observation::Silent([owner("b")].into()));
+        for (mut it, expected) in [(dead, Cause::NoMember), (silent, Cause::NoDatagrams)] {
+            let causes = [(6_000, 1), (9_000, 1), (11_000, 2)].map(|(ms, n)| list(&mut it, ms, n));
+            assert_eq!(causes, [None, None, Some(expected)]);
+        }
+    }
+
+    #[test]
+    fn repeated_connection_failures_unlink_a_member_for_a_while() {
+        let fail = |it: &mut LinkWatch, ms| {
+            it.observe(at_ms(ms), Observation::Report(node("b"), LinkReport::ConnectFailed));
+            cause(it)
+        };
+        let mut it = watch(true);
+        let causes = [0, 30_000, 31_000].map(|ms| fail(&mut it, ms));
+        assert_eq!(causes, [None, None, Some(Cause::NoStreams)]);
+        assert_eq!(it.poll_effect(), Some(LinkEffect::Send(node("b"), LinkReport::NoStreams)));
+        it.handle_timeout(at_ms(151_000));
+        assert_eq!((cause(&it), fail(&mut it, 152_000)), (None, Some(Cause::NoStreams)));
+    }
+}

@@ -1,0 +1,100 @@
+//! The live nodes that this node cannot reach directly.
+//!
+//! A node is *live* while it renews its lease in the store. Two live nodes are *linked* if they are
+//! members of one mesh, and both datagrams and streams pass between them. Unlinked nodes still share
+//! the hash ring and the jobs, but only through the store. `jobs/lease/link_watch.rs` decides who is
+//! unlinked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::handlers::HandlersDigest;
+use crate::id::{Generation, NodeId, Owner};
+
+/// Why a live node is unlinked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// Gossip has never met the node, or has declared it dead.
+    NoMember,
+    /// It is a member, but does not answer this node's pings.
+    NoDatagrams,
+    /// Datagrams pass, but connections fail.
+    NoStreams,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoMember => "gossip does not reach it",
+            Self::NoDatagrams => "UDP datagrams do not pass",
+            Self::NoStreams => "TCP connections fail",
+        })
+    }
+}
+
+/// A live node that is not linked to this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unlinked {
+    /// The generation of its lease.
+    pub generation: Generation,
+    /// The digest of its handlers and queues.
+    pub handlers: HandlersDigest,
+    /// What is missing.
+    pub cause: Cause,
+}
+
+/// A snapshot of the unlinked nodes. It lags behind the store by up to one scan of the leases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Links(BTreeMap<NodeId, Unlinked>);
+
+impl Links {
+    /// Returns `true` if no node is known to be unlinked.
+    pub fn is_complete(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns `true` if `node` is live and unlinked.
+    pub fn is_unlinked(&self, node: &NodeId) -> bool {
+        self.0.contains_key(node)
+    }
+
+    /// Returns `false` if `node` is live and a datagram would not reach it.
+    pub fn takes_datagrams(&self, node: &NodeId) -> bool {
+        self.0.get(node).is_none_or(|it| it.cause == Cause::NoStreams)
+    }
+
+    /// Iterates over the unlinked nodes, by name.
+    pub fn unlinked(&self) -> impl Iterator<Item = (&NodeId, &Unlinked)> {
+        self.0.iter()
+    }
+}
+
+impl FromIterator<(NodeId, Unlinked)> for Links {
+    fn from_iter<I: IntoIterator<Item = (NodeId, Unlinked)>>(nodes: I) -> Self {
+        Self(nodes.into_iter().collect())
+    }
+}
+
+/// What a node reports to a peer about the link between the two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkReport {
+    /// The sender's datagrams do not reach the receiver, which may not have seen its lease yet.
+    Unreachable,
+    /// The sender has failed to connect to the receiver.
+    ConnectFailed,
+    /// The sender has received enough of those reports to count the receiver as unlinked.
+    NoStreams,
+}
+
+/// An observation about links, other than leases and membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Observation {
+    /// These are now the members that leave this node's pings unanswered.
+    Silent(BTreeSet<Owner>),
+    /// A connection to this member has failed.
+    ConnectFailed(NodeId),
+    /// A peer has sent a report.
+    Report(NodeId, LinkReport),
+}

@@ -1,0 +1,38 @@
+//! Finds the members that leave this node's pings unanswered.
+//!
+//! Indirect probes and streams keep such a member alive, although it receives none of this node's hints.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::id::{Generation, NodeId, Owner};
+use crate::limits::SILENT_PINGS;
+
+/// The unanswered pings in a row of each member.
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    misses: BTreeMap<NodeId, (Generation, u32)>,
+    has_changed: bool,
+}
+
+impl Silence {
+    pub(super) fn missed(&mut self, node: &NodeId, generation: Generation) {
+        let known = self.misses.get(node).filter(|(of, _)| *of == generation);
+        let misses = known.map_or(1, |(_, misses)| misses.saturating_add(1));
+        self.misses.insert(node.clone(), (generation, misses));
+        self.has_changed |= misses == SILENT_PINGS;
+    }
+
+    pub(super) fn forget(&mut self, node: &NodeId) {
+        self.has_changed |=
+            self.misses.remove(node).is_some_and(|(_, misses)| misses >= SILENT_PINGS);
+    }
+
+    pub(super) fn take_change(&mut self) -> Option<BTreeSet<Owner>> {
+        std::mem::take(&mut self.has_changed).then(|| {
+            let silent = self.misses.iter().filter(|(_, (_, misses))| *misses >= SILENT_PINGS);
+            silent
+                .map(|(node, &(generation, _))| Owner { node: node.clone(), generation })
+                .collect()
+        })
+    }
+}
