@@ -223,6 +223,8 @@ pub use durable::actor::{DurableActor, DurableContext, Handles};
 pub use durable::calls::{CallError, StateError};
 pub use durable::singleton::SingletonMessage;
 pub use follow::JobUpdate;
+pub use handler::any_error::AnyError;
+pub use handler::app_runtime::AppRuntime;
 pub use handler::asynchronous::JobHandler;
 pub use handler::blocking::BlockingHandler;
 pub use handler::chunk::{Chunk, ChunkHandler, ChunkResult};

@@ -26,6 +26,10 @@ const CAUSES_MAX: usize = 16;
 /// The `?` operator converts any `Send + Sync + 'static` error into a retryable `JobError` whose message
 /// includes the error's chain of sources. It also converts `anyhow::Error`,
 /// `Box<dyn Error + Send + Sync>` and strings. For other error types, use `.map_err(JobError::retry)`.
+///
+/// The constructors in the table only format their argument, with `{:#}`. That shows the causes of an
+/// `anyhow::Error`, but not those of most other errors. [`permanent_from`](Self::permanent_from),
+/// [`retry_after_from`](Self::retry_after_from) and [`retry_at_from`](Self::retry_at_from) keep them.
 /// The store keeps the first 4 KiB of the message.
 ///
 /// # Examples
@@ -37,7 +41,7 @@ const CAUSES_MAX: usize = 16;
 ///     // An I/O error may be temporary, so `?` requests a retry.
 ///     let text = std::fs::read_to_string(path)?;
 ///     // Invalid contents would fail on every attempt.
-///     text.trim().parse().map_err(JobError::permanent)
+///     text.trim().parse().map_err(JobError::permanent_from)
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,13 +79,13 @@ impl JobError {
 
     /// Creates an error that retries the job after its backoff, if the job has attempts left.
     pub fn retry(error: impl fmt::Display) -> Self {
-        Self::new(error.to_string(), Again::Backoff)
+        Self::new(format!("{error:#}"), Again::Backoff)
     }
 
     /// Creates an error that retries the job no sooner than `delay` from now, if the job has attempts
     /// left.
     pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
-        Self::new(error.to_string(), Again::After(delay))
+        Self::new(format!("{error:#}"), Again::After(delay))
     }
 
     /// Creates an error that retries the job no sooner than `time`, if the job has attempts left.
@@ -90,7 +94,7 @@ impl JobError {
     /// returns, the node converts `time` to a delay using its own wall clock. A time in the past means
     /// no delay.
     pub fn retry_at(time: SystemTime, error: impl fmt::Display) -> Self {
-        Self::new(error.to_string(), Again::At(time))
+        Self::new(format!("{error:#}"), Again::At(time))
     }
 
     /// Postpones the job by at least `delay` without counting the current attempt.
@@ -112,7 +116,30 @@ impl JobError {
 
     /// Creates an error that fails the job permanently, even if it has attempts left.
     pub fn permanent(error: impl fmt::Display) -> Self {
-        Self::new(error.to_string(), Again::Never)
+        Self::new(format!("{error:#}"), Again::Never)
+    }
+
+    /// Creates a [`permanent`](Self::permanent) error that includes the causes of `error`, as `?` does.
+    pub fn permanent_from(error: impl Into<Self>) -> Self {
+        Self::permanent(error.into())
+    }
+
+    /// Creates an error like [`retry_after`](Self::retry_after) that includes the causes of `error`.
+    pub fn retry_after_from(delay: Duration, error: impl Into<Self>) -> Self {
+        Self::retry_after(delay, error.into())
+    }
+
+    /// Creates an error like [`retry_at`](Self::retry_at) that includes the causes of `error`.
+    pub fn retry_at_from(time: SystemTime, error: impl Into<Self>) -> Self {
+        Self::retry_at(time, error.into())
+    }
+
+    /// Converts this into a [`std::error::Error`], which `anyhow` and similar libraries accept.
+    ///
+    /// When that error, or one that has it as a cause, is converted back, it has the same effect on the
+    /// job as this one. See [`AnyError`](crate::AnyError) for an example.
+    pub fn into_std(self) -> impl Error + Send + Sync + 'static {
+        Standard(Original(self))
     }
 
     /// Returns the error message, or the reason given to [`snooze`](Self::snooze).
@@ -217,11 +244,36 @@ impl fmt::Display for JobError {
     }
 }
 
+/// A `JobError` as a standard error. The original is its source, because `anyhow` hides the type of the
+/// outermost error when it is boxed.
+#[derive(Debug)]
+struct Standard(Original);
+
+#[derive(Debug, thiserror::Error)]
+#[error("converted from a JobError")]
+struct Original(JobError);
+
+impl fmt::Display for Standard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(Original(error)) = self;
+        f.write_str(error.message())
+    }
+}
+
+impl Error for Standard {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.0)
+    }
+}
+
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
     fn from(error: E) -> Self {
         let error = error.into();
         let mut text = error.to_string();
         for cause in std::iter::successors(error.source(), |it| (*it).source()).take(CAUSES_MAX) {
+            if let Some(Original(original)) = cause.downcast_ref::<Original>() {
+                return Self { error: text, ..*original };
+            }
             // Some errors repeat their cause.
             if !text.contains(&cause.to_string()) {
                 text = format!("{text}: {cause}");

@@ -1,6 +1,8 @@
 //! The API for writing job handlers: the job context, shared data, and the extraction of handler
 //! arguments.
 
+pub(crate) mod any_error;
+pub(crate) mod app_runtime;
 pub(crate) mod asynchronous;
 pub(crate) mod blocking;
 mod children;

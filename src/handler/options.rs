@@ -59,6 +59,9 @@ impl fmt::Debug for BackoffBy {
 /// Time that an attempt has without [`JobOptions::timeout`].
 pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
+/// The longest period of [`JobOptions::retry_for`], which keeps the number of attempts small.
+const RETRY_PERIOD_MAX: Duration = Duration::from_hours(365 * 24);
+
 impl Default for JobOptions {
     fn default() -> Self {
         Self {
@@ -95,6 +98,32 @@ impl JobOptions {
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
+    }
+
+    /// Keeps retrying a failing job for at least `period`, up to a year. The default retries end after
+    /// about 15 s, which is shorter than most outages.
+    ///
+    /// This sets a [`backoff`](Self::backoff) that doubles from 1 s to one hour, and enough
+    /// [`max_attempts`](Self::max_attempts) to last for `period`: 108 for three days. Because of jitter, the
+    /// retries go on somewhat longer. Setting either option afterwards changes the period.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let options = meshwork::JobOptions::new().retry_for(Duration::from_hours(72));
+    /// ```
+    #[must_use]
+    pub fn retry_for(self, period: Duration) -> Self {
+        let RetryPolicy { backoff, backoff_max } = RetryPolicy::default();
+        let (mut attempts, mut delay, mut left) = (1, backoff, period.min(RETRY_PERIOD_MAX));
+        while !left.is_zero() {
+            // Jitter shortens a delay by up to a quarter.
+            left = left.saturating_sub(delay * 3 / 4);
+            delay = backoff_max.min(delay * 2);
+            attempts += 1;
+        }
+        self.backoff(backoff, backoff_max).max_attempts(attempts)
     }
 
     /// Gives a job all its attempts back whenever it finishes a new [step](crate::JobContext::step).

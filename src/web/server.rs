@@ -100,7 +100,7 @@ impl Drop for Serving {
 /// Returns [`WebError::Io`] if the server cannot use the listener.
 ///
 /// # Panics
-/// Panics if called outside an actix `System` or a tokio `LocalSet`.
+/// Panics if called outside a tokio runtime. An actix `System` has one.
 pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serving, WebError> {
     let (address, page) = (listener.local_addr()?, dashboard.clone());
     let app = move || {
@@ -121,6 +121,6 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
         .listen(listener)?
         .run();
     let serving = Serving { address, dashboard: dashboard.clone(), server: server.handle() };
-    actix_rt::spawn(server);
+    tokio::runtime::Handle::current().spawn(server);
     Ok(serving)
 }

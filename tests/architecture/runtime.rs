@@ -17,13 +17,14 @@ const INSTEAD: [(&str, &str); 9] = [
 ];
 
 /// What `actix_rt` does not have; and `meshwork status`, which has no actor, so no system.
-const MISSING: [&str; 6] = [
+const MISSING: [&str; 7] = [
     "tokio::signal::windows",
     "tokio::time::timeout_at",
     "tokio::time::MissedTickBehavior",
     "tokio::time::pause",
     "tokio::time::advance",
     "tokio::runtime::Builder",
+    "tokio::runtime::Handle",
 ];
 
 #[test]
