@@ -1,5 +1,7 @@
 //! Assigns a node's actors to arbiters (threads), and creates the arbiters that the user did not supply.
 
+use std::sync::Arc;
+
 use actix_rt::{Arbiter, ArbiterHandle};
 use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
 
@@ -114,11 +116,14 @@ pub(crate) struct Arbiters {
     pub(crate) store: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
     own: Own,
+    /// The node's own arbiters for handlers. Its handles share them, because the application may still
+    /// use a pooled connection that a handler has opened there.
+    pub(crate) of_handlers: Arc<Own>,
 }
 
 /// Arbiters that end with this, also where others could not be made.
 #[derive(Default)]
-struct Own(Vec<Arbiter>);
+pub(crate) struct Own(Vec<Arbiter>);
 
 impl Arbiters {
     /// Arbiters for passes alone, which have no handlers and no store.
@@ -141,33 +146,33 @@ impl Arbiters {
     }
 
     pub(crate) fn new(placement: &Placement, has_actors: bool) -> std::io::Result<Self> {
-        let mut own = Own::default();
-        let mut place = |given: Option<&ArbiterHandle>| match given {
-            Some(arbiter) => Ok(arbiter.clone()),
-            None => {
-                let arbiter = Arbiter::try_new()?;
-                let handle = arbiter.handle();
-                own.0.push(arbiter);
-                Ok::<_, std::io::Error>(handle)
-            }
-        };
-        let control = place(placement.control.as_ref())?;
-        let work = place(placement.work.as_ref())?;
+        let (mut own, mut of_handlers) = (Own::default(), Own::default());
+        let control = own.place(placement.control.as_ref())?;
+        let work = own.place(placement.work.as_ref())?;
         let mut tenants = placement.tenants.clone();
         if tenants.is_empty() {
             let processors = || std::thread::available_parallelism().map_or(2, usize::from);
             let n = placement.tenant_arbiters.unwrap_or_else(|| processors() + 1);
             let n = n.clamp(1, TENANT_ARBITERS_MAX);
-            tenants = (0..n).map(|_| place(None)).collect::<Result<_, _>>()?;
+            tenants = (0..n).map(|_| of_handlers.place(None)).collect::<Result<_, _>>()?;
         }
         // A job that keeps its thread busy must not delay a call.
         let has_own_for_actors = has_actors && placement.tenants.is_empty();
         let shared = tenants.iter().take(if has_actors { usize::MAX } else { 1 });
         let actors = shared
-            .map(|it| place((!has_own_for_actors).then_some(it)))
+            .map(|it| of_handlers.place((!has_own_for_actors).then_some(it)))
             .collect::<Result<_, _>>()?;
-        let store = place(placement.store.as_ref())?;
-        Ok(Self { control, work, tenants, actors, has_own_for_actors, store, own })
+        let store = own.place(placement.store.as_ref())?;
+        Ok(Self {
+            control,
+            work,
+            tenants,
+            actors,
+            has_own_for_actors,
+            store,
+            own,
+            of_handlers: Arc::new(of_handlers),
+        })
     }
 
     /// Those that nothing may block, each by its name. A database takes its time: the lease, which it
@@ -184,14 +189,31 @@ impl Arbiters {
             .collect()
     }
 
-    /// Ends the arbiters that this node made, as a drop does.
+    /// Ends the arbiters that this node made and that no handle shares, as a drop does.
     pub(crate) fn stop(self) {}
+}
+
+impl Own {
+    /// Returns the given arbiter, or else a new one.
+    fn place(&mut self, given: Option<&ArbiterHandle>) -> std::io::Result<ArbiterHandle> {
+        if let Some(arbiter) = given {
+            return Ok(arbiter.clone());
+        }
+        let arbiter = Arbiter::try_new()?;
+        let handle = arbiter.handle();
+        self.0.push(arbiter);
+        Ok(handle)
+    }
+
+    pub(crate) fn stop(&self) {
+        for arbiter in &self.0 {
+            arbiter.stop();
+        }
+    }
 }
 
 impl Drop for Own {
     fn drop(&mut self) {
-        for arbiter in &self.0 {
-            arbiter.stop();
-        }
+        self.stop();
     }
 }

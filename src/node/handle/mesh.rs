@@ -74,6 +74,7 @@ use crate::node::schedules::{
 use crate::node::tasks::history::Recorder;
 use crate::node::tasks::{progress, report, retention};
 use crate::outcome::Outcome;
+use crate::wiring::placement::Own;
 use crate::wiring::record::WiringRecord;
 
 /// Membership events that wait for a reader of [`Mesh::events`]; one that is slower gets a fresh
@@ -128,6 +129,8 @@ struct Inner {
     started: Instant,
     /// `control`, `work`, then those of handlers.
     arbiters: Vec<(String, ArbiterHandle)>,
+    /// Keeps the connections that handlers have opened alive after a graceful shutdown.
+    _handler_arbiters: Arc<Own>,
     drain_limit: Duration,
     exposure: Exposure,
     /// Set right after the handle is created.
@@ -182,6 +185,7 @@ impl Mesh {
         let requested = shutdown.subscribe();
         let (stopped_sender, stopped) = watch::channel(None);
         let named = arbiters.unblocked();
+        let handler_arbiters = arbiters.of_handlers.clone();
         let pruner = watch::Sender::new(started.pruner);
         #[cfg(feature = "metrics")]
         let instruments = {
@@ -286,6 +290,7 @@ impl Mesh {
             late: started.late,
             started: Clock.now(),
             arbiters: named,
+            _handler_arbiters: handler_arbiters,
             drain_limit,
             exposure: started.exposure,
             #[cfg(feature = "periodic")]
@@ -357,7 +362,7 @@ impl Mesh {
         &self.0.enqueuer
     }
 
-    /// Announces the stored messages that callers await, so that a `TestMesh` can run them.
+    /// Announces the stored jobs and messages that callers await, so that a `TestMesh` can run them.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.stored_calls
     }
@@ -1155,7 +1160,8 @@ impl Mesh {
     /// signal, and it still takes two signals to stop immediately.
     ///
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
-    /// first, which aborts every running handler.
+    /// first, which aborts every running handler. If the requests of an actix-web server share a connection
+    /// pool with jobs, wrap them in [`AppRuntime::enter`](crate::AppRuntime::enter).
     ///
     /// Returns the server's output, or `None` if the server did not finish in time, together with
     /// the shutdown report.
@@ -1200,6 +1206,9 @@ impl Mesh {
     /// The node stops accepting jobs, releases its unstarted jobs to the store, and waits for
     /// running handlers. It then gives up its lease, leaves the mesh and stops. Jobs that handlers
     /// [enqueue](crate::JobContext::enqueue) during this time are stored and run on other nodes.
+    ///
+    /// Connections that handlers have opened, and tasks that they have spawned, keep working until the last
+    /// clone of this handle is dropped.
     ///
     /// The shutdown continues even if the returned future is dropped after its first poll. If this
     /// is called more than once, the earliest deadline applies and every caller receives the same

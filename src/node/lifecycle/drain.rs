@@ -141,6 +141,10 @@ impl End {
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, close).await;
             end_actor(store).await;
         }
+        if shutdown.is_none() {
+            // After a fault, not even the tasks that handlers have spawned may go on.
+            self.arbiters.of_handlers.stop();
+        }
         self.arbiters.stop();
         self.reason.send_replace(Some(reason.clone()));
         self.stopped.send_replace(Some(Stopped { reason, shutdown }));
