@@ -164,6 +164,7 @@ impl Mesh {
         let Some(message) = job.request().filter(|it| is_message(it)) else {
             // A draining node starts no jobs, so its drain could wait for this caller in vain.
             let ticket = self.accept_job(job, false).await?;
+            _ = self.stored_calls().send(ticket.id());
             return Ok(self.outcome(&ticket).await?.into_result()?);
         };
         let is_shared = job.is_shared();

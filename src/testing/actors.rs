@@ -1,4 +1,4 @@
-//! Runs durable actors on the task of a test, by driving the same host as a node.
+//! Runs durable actors for a test, by driving the same host as a node.
 
 use std::collections::VecDeque;
 

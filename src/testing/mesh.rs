@@ -10,40 +10,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use meshwork_actors::durable::stage::Stage;
-use meshwork_actors::jobs::attempt::attempted;
 use meshwork_actors::jobs::enqueue::{Job, Ticket};
 use meshwork_actors::jobs::runner::TestClock;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::StoreClock;
-use meshwork_actors::store::messages::StoreRequest;
-use meshwork_protocol::durable::Host;
-use meshwork_protocol::fair::AtLimit;
-use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
-use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
+use meshwork_protocol::id::{Generation, NodeId, Owner};
+use meshwork_protocol::job::{Disposition, JobState};
 use meshwork_protocol::store::limits::{HALT_DELAY, LIST_MAX};
 use meshwork_protocol::store::retention::Retention;
-use meshwork_protocol::store::{
-    ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register, Start,
-};
+use meshwork_protocol::store::{JobFilter, JobSummary, ListJobs, Lookup, ReadJob, Register};
 use tokio::sync::oneshot;
 
 use crate::client::Client;
-use crate::handler::steps::store::{StepStore, UnderTest};
-use crate::node::{Config, Mesh, MeshBuilder, Runners, StartError, Store};
+use crate::handler::steps::store::StepStore;
+use crate::node::{Config, Mesh, MeshBuilder, StartError, Store};
 use crate::outcome::Outcome;
-use crate::testing::actors;
-use crate::testing::context::{ContextBuilder, attempt};
+use crate::testing::context::ContextBuilder;
+use crate::testing::driver::Driver;
 use crate::wiring::placement::Placement;
-
-/// Attempts of one drain: a job that enqueues itself would never let it end.
-const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 
 /// A node for tests, with manual job execution and a simulated clock.
 ///
-/// Jobs run only when you call [`drain`](Self::drain), and the store's clock moves only when you call
-/// [`advance`](Self::advance). A `TestMesh` works under `#[actix::test]` and `#[tokio::test]`, and shuts
-/// down when it is dropped.
+/// Jobs run only during [`drain`](Self::drain) and [`run_until`](Self::run_until), and the store's clock
+/// moves only when you call [`advance`](Self::advance). A `TestMesh` shuts down when it is dropped.
+///
+/// It works under `#[actix::test]` and every kind of `#[tokio::test]`. As on a real node, handlers run on a
+/// single-threaded runtime of the node, so pausing tokio's clock in the test does not affect them.
 ///
 /// It uses the handlers, job options and shared data of the builder, but differs from a real node in
 /// these ways:
@@ -80,10 +72,7 @@ const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 /// # Ok(()) }
 /// ```
 pub struct TestMesh {
-    mesh: Mesh,
-    runners: Runners,
-    owner: Owner,
-    now_ms: Arc<AtomicU64>,
+    driver: Arc<Driver>,
 }
 
 /// An unfinished job, as returned by [`TestMesh::enqueued`].
@@ -162,15 +151,15 @@ impl TestMesh {
             handlers: runners.set.clone(),
         };
         let owner = Owner { node, generation: mesh.store().call(register).await?.generation };
-        Ok(Self { mesh, runners, owner, now_ms })
+        Ok(Self { driver: Arc::new(Driver { mesh, runners, owner, now_ms }) })
     }
 
     /// Returns the node, to pass to the code under test.
     ///
     /// [`Mesh::outcome`] does not run the job. It waits until a call of [`drain`](Self::drain) has done
-    /// so.
+    /// so. Pass code that awaits jobs to [`run_until`](Self::run_until).
     pub fn mesh(&self) -> &Mesh {
-        &self.mesh
+        &self.driver.mesh
     }
 
     /// Returns a [`Client`] of this node's store, to pass to code under test that only enqueues.
@@ -178,19 +167,19 @@ impl TestMesh {
     /// # Panics
     /// Panics if the node has been shut down.
     pub async fn client(&self) -> Client {
-        let client = Client::connect(Store::shared(self.mesh.store().clone())).await;
+        let client = Client::connect(Store::shared(self.mesh().store().clone())).await;
         client.expect("the TestMesh's store failed; was its node shut down?")
     }
 
     /// Returns a builder for a job context that has this node's shared data. Jobs that a handler
     /// enqueues through the context are stored in this node.
     pub fn context(&self) -> ContextBuilder {
-        ContextBuilder::new(self.mesh.id(), self.runners.extensions.clone())
+        ContextBuilder::new(self.mesh().id(), self.driver.runners.extensions.clone())
     }
 
     /// Returns the current wall-clock time according to the store's simulated clock.
     pub fn now(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.now_ms.load(Ordering::SeqCst))
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.driver.now_ms.load(Ordering::SeqCst))
     }
 
     /// Advances the store's simulated clock by `by`, rounded down to whole milliseconds.
@@ -199,128 +188,59 @@ impl TestMesh {
     /// [`JobError::retry_at`](crate::JobError::retry_at) and any clocks that handlers read still use
     /// real time.
     pub fn advance(&self, by: Duration) {
-        let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
-        self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));
+        self.driver.advance(by);
     }
 
-    /// Runs due jobs one at a time on the current task, until no job is due.
+    /// Runs due jobs one at a time, until no job is due.
     ///
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
     /// When a job [calls](Mesh::call) a durable actor, all due messages run beside it. If a message of
-    /// that actor fails, the clock advances over its backoff.
+    /// that actor fails, the clock advances over its backoff. A job can call a job of another type in the
+    /// same way.
     ///
     /// # Panics
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
     pub async fn drain(&self) -> Drained {
-        let (mut drained, mut left) = (Drained::default(), DRAIN_ATTEMPTS_MAX);
-        while left > 0 {
-            let claim =
-                ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: Arc::default() };
-            let Some(job) = self.ask(claim).await.pop() else { return drained };
-            let ends = match self.runners.host.types.contains_key(&job.spec.handler) {
-                true => self.run_actors(job, left).await,
-                false => Box::pin(self.run_with_calls(job, &mut drained)).await,
-            };
-            left = left.saturating_sub(ends.len().max(1));
-            ends.into_iter().for_each(|end| drained.add(end));
+        let mut drained = Drained::default();
+        for end in self.driver.on_handler_thread(Driver::drain).await {
+            drained.add(end);
         }
-        panic!(
-            "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
-        );
+        drained
     }
 
-    /// Runs a job, and the messages that it calls. Returns the end of each attempt.
-    async fn run_with_calls(&self, job: ClaimedJob, drained: &mut Drained) -> Vec<Disposition> {
-        let mut calls = self.mesh.stored_calls().subscribe();
-        let (running, mut ended) = oneshot::channel::<()>();
+    /// Runs due jobs, as [`drain`](Self::drain) does, until `future` completes. Returns its output.
+    ///
+    /// Use this for code that awaits [`Mesh::call`] or [`Mesh::outcome`], such as a request handler. The
+    /// clock advances over the backoff of a called job or message, but not over delays and sleeps. An
+    /// attempt that has begun is finished before this returns. Jobs that `future` did not await may or may
+    /// not have run.
+    ///
+    /// # Panics
+    /// Panics after 100,000 attempts.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::{prelude::*, testing::TestMesh};
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Double(u64);
+    /// # impl Job for Double { const NAME: &'static str = "double"; type Output = u64; }
+    /// # async fn double(Double(n): Double) -> Result<u64, JobError> { Ok(2 * n) }
+    /// # #[actix::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let test = TestMesh::start(Mesh::builder("test").job(double)).await?;
+    /// let request = test.mesh().call(Enqueue::new(&Double(21)));
+    /// assert_eq!(test.run_until(request).await?, 42);
+    /// # Ok(()) }
+    /// ```
+    pub async fn run_until<F: Future>(&self, future: F) -> F::Output {
+        let calls = self.mesh().stored_calls().subscribe();
+        let (running, ended) = oneshot::channel();
         let run = async {
-            let end = self.run(job, drained).await;
+            let output = future.await;
             drop(running);
-            end
+            output
         };
-        let serve = async {
-            let mut ends = Vec::new();
-            loop {
-                let call = tokio::select! {
-                    biased;
-                    _ = &mut ended => return ends,
-                    call = calls.recv() => call,
-                };
-                // Missed calls are due, so they run with the next one.
-                if let Ok(message) = call {
-                    self.answer(message, &mut ends).await;
-                }
-            }
-        };
-        let (end, mut ends) = tokio::join!(run, serve);
-        ends.extend(end);
-        ends
-    }
-
-    /// Runs the due messages, and the retries that `message` waits for.
-    async fn answer(&self, message: JobId, ends: &mut Vec<Disposition>) {
-        let Runners { set, host, .. } = &self.runners;
-        let handlers = set.names().filter(|it| !host.types.contains_key(*it)).cloned().collect();
-        let except = Arc::new(AtLimit { handlers, ..AtLimit::default() });
-        while ends.len() < DRAIN_ATTEMPTS_MAX {
-            let claim =
-                ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except: except.clone() };
-            if let Some(job) = self.ask(claim).await.pop() {
-                ends.extend(self.run_actors(job, DRAIN_ATTEMPTS_MAX).await);
-            } else if let Some(backoff) = self.backoff_before(message).await {
-                self.advance(backoff);
-            } else {
-                return self.mesh.hint_outcome(message).await;
-            }
-        }
-        panic!("messages are still due after {DRAIN_ATTEMPTS_MAX} attempts: does one send itself?");
-    }
-
-    /// Returns the rest of the backoff that holds up an unfinished message.
-    async fn backoff_before(&self, message: JobId) -> Option<Duration> {
-        let JobSummary { state, tenant, key, .. } =
-            self.ask(ReadJob { job: message }).await?.summary;
-        if state.is_final() {
-            return None;
-        }
-        let filter = JobFilter {
-            states: vec![JobState::Failed],
-            tenant: Some(tenant),
-            key: key.as_deref().map(str::to_owned),
-            ..JobFilter::default()
-        };
-        let page = self.ask(ListJobs { filter, before: None, max: 1 }).await;
-        page.jobs.first()?.due_in.filter(|it| it.as_millis() > 0)
-    }
-
-    async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {
-        let Runners { handlers, extensions, host, host_store, codecs, .. } = &self.runners;
-        let stage = Stage {
-            node: self.mesh.id().clone(),
-            codecs: codecs.clone(),
-            handlers: handlers.clone(),
-            hooks: Arc::default(),
-            extensions: extensions.with(UnderTest),
-            cancel_grace: Duration::ZERO,
-        };
-        let host = Host::new(self.owner.clone(), host.clone(), fastrand::u64(..));
-        Box::pin(actors::run(host, (host_store, &stage), job, max)).await
-    }
-
-    async fn run(&self, job: ClaimedJob, drained: &mut Drained) -> Option<Disposition> {
-        let (Runners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
-        if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
-            return None;
-        }
-        let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
-        let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
-        if let AttemptEnd::Led { followers, .. } = &end {
-            drained.succeeded += followers.len();
-        }
-        let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
-        self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;
-        Some(disposition)
+        tokio::join!(run, self.driver.on_handler_thread(move |it| it.serve(calls, ended))).0
     }
 
     /// Returns the unfinished jobs of type `J`, in the order in which they were enqueued.
@@ -333,9 +253,11 @@ impl TestMesh {
         let filter = JobFilter { states, handler: J::NAME.parse().ok(), ..JobFilter::default() };
         let (mut all, mut next) = (Vec::new(), Some(None));
         while let Some(before) = next {
-            let page = self.ask(ListJobs { filter: filter.clone(), before, max: LIST_MAX }).await;
+            let page =
+                self.driver.ask(ListJobs { filter: filter.clone(), before, max: LIST_MAX }).await;
             for summary in page.jobs {
-                let record = self.ask(ReadJob { job: summary.id }).await.expect("none is removed");
+                let record =
+                    self.driver.ask(ReadJob { job: summary.id }).await.expect("none is removed");
                 if record.replaced_by.is_some() {
                     continue;
                 }
@@ -373,21 +295,13 @@ impl TestMesh {
     /// # Panics
     /// Panics if the job's result cannot be deserialized.
     pub async fn outcome<J: Job>(&self, ticket: &Ticket<J>) -> Option<Outcome<J::Output>> {
-        let recorded = self.ask(Lookup { jobs: vec![ticket.id()] }).await.pop()?.recorded?;
+        let recorded = self.driver.ask(Lookup { jobs: vec![ticket.id()] }).await.pop()?.recorded?;
         Some(recorded.try_into().expect("failed to deserialize the job's result"))
-    }
-
-    async fn ask<R: StoreRequest<Response: Send>>(&self, request: R) -> R::Response {
-        self.mesh
-            .store()
-            .call(request)
-            .await
-            .expect("the TestMesh's store failed; was its node shut down?")
     }
 }
 
 impl Drop for TestMesh {
     fn drop(&mut self) {
-        self.mesh.request_shutdown(Duration::ZERO);
+        self.mesh().request_shutdown(Duration::ZERO);
     }
 }

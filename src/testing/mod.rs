@@ -8,6 +8,7 @@
 
 mod actors;
 mod context;
+mod driver;
 mod links;
 mod mesh;
 

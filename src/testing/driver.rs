@@ -1,0 +1,239 @@
+//! Claims, runs and finishes the jobs of a `TestMesh`, on a handler thread of its node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::durable::stage::Stage;
+use meshwork_actors::jobs::attempt::attempted;
+use meshwork_actors::runtime::guard::Guarded;
+use meshwork_actors::store::messages::StoreRequest;
+use meshwork_protocol::durable::Host;
+use meshwork_protocol::fair::AtLimit;
+use meshwork_protocol::id::{HandlerName, JobId, Owner};
+use meshwork_protocol::job::{AttemptEnd, ClaimedJob, Disposition, JobState};
+use meshwork_protocol::store::{
+    ClaimDue, Ended, Finish, JobFilter, JobSummary, ListJobs, ReadJob, Start,
+};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{broadcast, oneshot};
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber;
+
+use crate::handler::steps::store::UnderTest;
+use crate::node::{Mesh, Runners};
+use crate::testing::actors;
+use crate::testing::context::attempt;
+
+/// Attempts of one drain: a job that enqueues itself would never let it end.
+const DRAIN_ATTEMPTS_MAX: usize = 100_000;
+/// How often an idle driver looks for jobs. Nothing notifies it when one becomes due.
+const POLL_EVERY: Duration = Duration::from_millis(2);
+
+/// The end of each attempt that has run.
+type Ends = Vec<Disposition>;
+/// Handlers whose jobs are not claimed.
+type Excluded = BTreeSet<HandlerName>;
+
+pub(super) struct Driver {
+    pub(super) mesh: Mesh,
+    pub(super) runners: Runners,
+    pub(super) owner: Owner,
+    pub(super) now_ms: Arc<AtomicU64>,
+}
+
+impl Driver {
+    /// Runs `work` where a real node runs its handlers, so that the kind of the test's runtime makes no
+    /// difference. It is dropped if the caller is, and its panic is passed on.
+    pub(super) async fn on_handler_thread(
+        self: &Arc<Self>,
+        work: impl for<'a> FnOnce(&'a Self) -> LocalBoxFuture<'a, Ends> + Send + 'static,
+    ) -> Ends {
+        let (mut sender, receiver) = oneshot::channel::<Result<Ends, String>>();
+        // A test may have set a subscriber for its own thread only.
+        let (driver, subscriber) = (self.clone(), Dispatch::default());
+        self.runners.arbiter.spawn_fn(move || {
+            actix_rt::spawn(async move {
+                let ends = tokio::select! {
+                    biased;
+                    () = sender.closed() => return,
+                    ends = Guarded::new(work(&driver).with_subscriber(subscriber)) => ends,
+                };
+                _ = sender.send(ends);
+            });
+        });
+        let ends = receiver.await.expect("the TestMesh's node has stopped; its log has the reason");
+        ends.unwrap_or_else(|text| panic!("{text}"))
+    }
+
+    pub(super) fn advance(&self, by: Duration) {
+        let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
+        self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));
+    }
+
+    /// Runs jobs until none is due.
+    pub(super) fn drain(&self) -> LocalBoxFuture<'_, Ends> {
+        Box::pin(async move {
+            let mut ends = Ends::new();
+            while self.run_next(&Excluded::new(), &mut ends).await {}
+            ends
+        })
+    }
+
+    /// Runs jobs and answers `calls` until the sender of `ended` is dropped.
+    pub(super) fn serve(
+        &self,
+        mut calls: broadcast::Receiver<JobId>,
+        mut ended: oneshot::Receiver<()>,
+    ) -> LocalBoxFuture<'_, Ends> {
+        Box::pin(async move {
+            let (mut ends, none) = (Ends::new(), Excluded::new());
+            while ended.try_recv() == Err(TryRecvError::Empty) {
+                if let Ok(job) = calls.try_recv() {
+                    self.answer(job, &none, &mut ends).await;
+                } else if !self.run_next(&none, &mut ends).await {
+                    actix_rt::time::sleep(POLL_EVERY).await;
+                }
+            }
+            ends
+        })
+    }
+
+    /// Runs the next due job. Returns `false` if there is none.
+    fn run_next<'a>(
+        &'a self,
+        excluded: &'a Excluded,
+        ends: &'a mut Ends,
+    ) -> LocalBoxFuture<'a, bool> {
+        Box::pin(async move {
+            assert!(
+                ends.len() < DRAIN_ATTEMPTS_MAX,
+                "jobs are still due after {DRAIN_ATTEMPTS_MAX} attempts: does a job enqueue itself?"
+            );
+            let except = Arc::new(AtLimit { handlers: excluded.clone(), ..AtLimit::default() });
+            let claim = ClaimDue { owner: self.owner.clone(), max: 1, start: 0, except };
+            let Some(job) = self.ask(claim).await.pop() else { return false };
+            let id = job.spec.id;
+            if self.is_message(&job.spec.handler) {
+                let left = DRAIN_ATTEMPTS_MAX - ends.len();
+                ends.extend(self.run_actors(job, left).await);
+            } else {
+                self.run_with_calls(job, excluded.clone(), ends).await;
+            }
+            self.mesh.hint_outcome(id).await;
+            true
+        })
+    }
+
+    fn is_message(&self, handler: &HandlerName) -> bool {
+        self.runners.host.types.contains_key(handler)
+    }
+
+    /// Runs a job, and the jobs and messages that it calls.
+    async fn run_with_calls(&self, job: ClaimedJob, mut callers: Excluded, ends: &mut Ends) {
+        // Otherwise each job of a backlog would run inside the call of the one before it.
+        callers.insert(job.spec.handler.clone());
+        let mut calls = self.mesh.stored_calls().subscribe();
+        let (running, mut ended) = oneshot::channel::<()>();
+        let run = async {
+            let own = self.run(job).await;
+            drop(running);
+            own
+        };
+        let serve = async {
+            loop {
+                let call = tokio::select! {
+                    biased;
+                    _ = &mut ended => return,
+                    call = calls.recv() => call,
+                };
+                // Missed calls are due, so they run with the next one.
+                if let Ok(called) = call {
+                    self.answer(called, &callers, ends).await;
+                }
+            }
+        };
+        let (own, ()) = tokio::join!(run, serve);
+        ends.extend(own);
+    }
+
+    /// Runs a called job or message, and advances the clock over the backoffs that hold it up.
+    async fn answer(&self, called: JobId, callers: &Excluded, ends: &mut Ends) {
+        while let Some(record) = self.ask(ReadJob { job: called }).await {
+            let JobSummary { handler, state, due_in, .. } = record.summary;
+            let backoff = if self.is_message(&handler) {
+                let jobs: Excluded =
+                    self.runners.set.names().filter(|it| !self.is_message(it)).cloned().collect();
+                while self.run_next(&jobs, ends).await {}
+                self.backoff_before(called).await
+            } else if !state.is_final() && self.run_next(callers, ends).await {
+                continue;
+            } else {
+                due_in.filter(|it| state == JobState::Failed && it.as_millis() > 0)
+            };
+            let Some(backoff) = backoff else { break };
+            self.advance(backoff);
+        }
+        self.mesh.hint_outcome(called).await;
+    }
+
+    /// Returns the rest of the backoff that holds up an unfinished message.
+    async fn backoff_before(&self, message: JobId) -> Option<Duration> {
+        let JobSummary { state, tenant, key, .. } =
+            self.ask(ReadJob { job: message }).await?.summary;
+        if state.is_final() {
+            return None;
+        }
+        let filter = JobFilter {
+            states: vec![JobState::Failed],
+            tenant: Some(tenant),
+            key: key.as_deref().map(str::to_owned),
+            ..JobFilter::default()
+        };
+        let page = self.ask(ListJobs { filter, before: None, max: 1 }).await;
+        page.jobs.first()?.due_in.filter(|it| it.as_millis() > 0)
+    }
+
+    async fn run_actors(&self, job: ClaimedJob, max: usize) -> Vec<Disposition> {
+        let Runners { handlers, extensions, host, host_store, codecs, .. } = &self.runners;
+        let stage = Stage {
+            node: self.mesh.id().clone(),
+            codecs: codecs.clone(),
+            handlers: handlers.clone(),
+            hooks: Arc::default(),
+            extensions: extensions.with(UnderTest),
+            cancel_grace: Duration::ZERO,
+        };
+        let host = Host::new(self.owner.clone(), host.clone(), fastrand::u64(..));
+        Box::pin(actors::run(host, (host_store, &stage), job, max)).await
+    }
+
+    async fn run(&self, job: ClaimedJob) -> Ends {
+        let (Runners { handlers, extensions, .. }, claim) = (&self.runners, job.claim());
+        if self.ask(Start { owner: self.owner.clone(), claims: vec![claim] }).await != [true] {
+            return Ends::new();
+        }
+        let attempt = attempt(job.clone(), self.mesh.id().clone(), extensions, false);
+        let end = attempted(handlers.clone(), attempt, Duration::ZERO).await;
+        let mut ends = Ends::new();
+        if let AttemptEnd::Led { followers, .. } = &end {
+            ends.extend(
+                followers.iter().map(|(_, result, _)| Disposition::Succeeded(result.clone())),
+            );
+        }
+        let disposition = job.disposition(handlers[&job.spec.handler].retry_policy(), end);
+        self.ask(Finish::new(vec![Ended { claim, disposition: disposition.clone() }])).await;
+        ends.push(disposition);
+        ends
+    }
+
+    pub(super) async fn ask<R: StoreRequest<Response: Send>>(&self, request: R) -> R::Response {
+        self.mesh
+            .store()
+            .call(request)
+            .await
+            .expect("the TestMesh's store failed; was its node shut down?")
+    }
+}
