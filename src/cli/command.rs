@@ -190,11 +190,19 @@ async fn supervise(
         }
     };
     drop(write);
-    if !has_read && status.is_some() {
+    if status.is_some() && (is_cancelled || is_drained) {
         // After SIGTERM the shell ends at once, while the programs that it ran may still clean up. The
         // node drops this attempt when their grace period ends.
-        let is_stopping = is_cancelled || is_drained;
-        match timeout(if is_stopping { limit } else { FORWARD_LIMIT }, &mut read).await {
+        let mut emptied = std::pin::pin!(group.wait_for_all());
+        loop {
+            tokio::select! {
+                () = &mut emptied => break,
+                () = &mut expiry => break,
+                done = &mut read, if !has_read => has_read = done.map(|()| true)?,
+            }
+        }
+    } else if status.is_some() && !has_read {
+        match timeout(FORWARD_LIMIT, &mut read).await {
             Ok(done) => has_read = done.map(|()| true)?,
             Err(_) => tracing::warn!(
                 runbook = "docs/RUNBOOK.md#command-output",

@@ -198,3 +198,31 @@ fn one_that_forks_and_leaves_holds_nobody_up() {
     script.place.until("grep 'WARN.*#command-output' log");
     script.place.run(0, "kill $(cat left)");
 }
+
+#[test]
+fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
+    let place = Place::new();
+    let text = "trap 'sleep 0.3; touch clean.$JOB_ID; exit 1' TERM\n\
+                sh -c 'touch began.$JOB_ID; exec sleep 100' & wait";
+    std::fs::write(place.0.path().join("work"), text).unwrap();
+    let mut node = place.node(
+        "--slots 6 --drain 100ms --cancel-grace 10m --run 'file=sh work >>out 2>&1; :' \
+         --run 'all=exec >/dev/null 2>&1; sh work; :' --run 'behind=sh work >>out 2>&1 & wait'",
+    );
+    let start = |kind: &str| {
+        let id = place.run(0, &format!("meshwork enqueue {kind}")).trim().to_owned();
+        place.until(&format!("test -e began.{id}"));
+        id
+    };
+    let [cancelled, drained] = [(); 2].map(|()| ["file", "all", "behind"].map(start));
+    place.run(0, &format!("meshwork cancel {}", cancelled.join(" ")));
+    for id in cancelled {
+        place.until(&format!("test -e clean.{id}"));
+    }
+    node.terminate();
+    // The node does not wait for the rest of the grace period.
+    assert!(node.wait().success());
+    for id in drained {
+        place.run(0, &format!("test -e clean.{id}"));
+    }
+}

@@ -7,7 +7,10 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Mutex;
+use std::time::Duration;
 
+use meshwork_actors::platform::procfs;
+use meshwork_protocol::backoff::backoff;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -17,6 +20,11 @@ const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
 /// Makes Linux kill a command rather than the node when memory runs out, and does nothing elsewhere. The
 /// shell does this itself, so that no child of it can start earlier.
 const EXPENDABLE: &str = "{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null;";
+
+/// The first pause between two checks of whether a group is empty. It doubles.
+const CHECK_PAUSE: Duration = Duration::from_millis(10);
+/// The longest such pause. Each check lists all processes.
+const CHECK_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Whether the shell runs every line of a script.
 pub(crate) const RUNS_MANY_LINES: bool = true;
@@ -63,6 +71,24 @@ impl Group {
         self.child.wait().await
     }
 
+    /// Waits until the command's descendants have exited too, for which the kernel has no event.
+    pub(crate) async fn wait_for_all(&mut self) {
+        let leader = self.id.as_raw_nonzero().get().to_string();
+        let mut checks = 0_u32;
+        // One listing can miss a process whose parent forks and exits during it.
+        let mut was_empty = false;
+        loop {
+            let is_empty = has_only_leader(&leader).await;
+            if is_empty && was_empty {
+                return;
+            }
+            if !is_empty {
+                actix_rt::time::sleep(backoff(CHECK_PAUSE, checks, CHECK_PAUSE_MAX)).await;
+            }
+            (was_empty, checks) = (is_empty, checks.saturating_add(1));
+        }
+    }
+
     /// Asks all processes to exit.
     pub(crate) fn terminate(&mut self) {
         self.signal(Signal::TERM);
@@ -82,6 +108,19 @@ impl Drop for Group {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Returns `true` if no other process is in the group of `leader`, and `false` if that is unknown.
+async fn has_only_leader(leader: &str) -> bool {
+    let group = leader.to_owned();
+    let listed = actix_rt::task::spawn_blocking(move || procfs::group_members(&group)).await;
+    if let Ok(Ok(members)) = listed {
+        return members == [leader];
+    }
+    let mut pgrep = Command::new("/usr/bin/pgrep");
+    pgrep.args(["-g", leader]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let Ok(pgrep) = spawn(&mut pgrep) else { return false };
+    pgrep.wait_with_output().await.is_ok_and(|it| it.stdout.trim_ascii() == leader.as_bytes())
 }
 
 /// macOS sets close-on-exec only after it has created a pipe. A command that another thread started in

@@ -44,6 +44,9 @@ impl Group {
         self.0.inner_mut().wait().await
     }
 
+    /// Returns at once, because [`terminate`](Self::terminate) leaves no process to wait for.
+    pub(crate) async fn wait_for_all(&mut self) {}
+
     /// Kills all processes, because Windows has no SIGTERM.
     pub(crate) fn terminate(&mut self) {
         self.kill();
