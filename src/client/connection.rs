@@ -31,17 +31,22 @@ impl Connection {
     pub(super) fn open(
         store: Store,
         may_upgrade: bool,
+        wait: Duration,
     ) -> BoxFuture<'static, Result<Self, StoreError>> {
-        Box::pin(Self::start_thread(store, may_upgrade))
+        Box::pin(Self::start_thread(store, may_upgrade, wait))
     }
 
-    async fn start_thread(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
+    async fn start_thread(
+        store: Store,
+        may_upgrade: bool,
+        wait: Duration,
+    ) -> Result<Self, StoreError> {
         let (opened, handle) = oneshot::channel();
         let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
         let (is_closing, mut closing) = watch::channel(false);
         let serve = async move || {
             let is_own = !matches!(store.0, StoreKind::Shared(_));
-            let store = match start(store.0, may_upgrade).await {
+            let store = match start(store.0, may_upgrade, wait).await {
                 Ok(store) => store,
                 Err(error) => return drop(opened.send(Err(error))),
             };
@@ -75,10 +80,14 @@ impl Connection {
 
 /// Opens the store. Without `may_upgrade`, its option `upgrade` only permits creating a missing schema.
 #[cfg_attr(
-    not(any(feature = "sqlite", feature = "postgres")),
-    allow(unused_variables, reason = "only databases have a schema")
+    not(feature = "postgres"),
+    allow(unused_variables, reason = "only a server is waited for")
 )]
-async fn start(store: StoreKind, may_upgrade: bool) -> Result<StoreHandle, StoreError> {
+async fn start(
+    store: StoreKind,
+    may_upgrade: bool,
+    wait: Duration,
+) -> Result<StoreHandle, StoreError> {
     match store {
         StoreKind::Shared(handle) => Ok(*handle),
         StoreKind::Memory(_) => Err(StoreError::Unusable(
@@ -106,7 +115,7 @@ async fn start(store: StoreKind, may_upgrade: bool) -> Result<StoreHandle, Store
             use meshwork_actors::store::postgres::{ConnectError, PostgresStore};
             let mut first = options.clone();
             first.upgrade &= may_upgrade;
-            let store = match PostgresStore::open(*first).await {
+            let store = match PostgresStore::open_within(*first, wait).await {
                 Err(ConnectError::Older { found: 0, .. }) if options.upgrade => {
                     PostgresStore::open(*options).await
                 }

@@ -82,10 +82,32 @@ impl Client {
         Self::open(store, false).await
     }
 
+    /// Connects like [`connect`](Self::connect), but retries for up to `wait` while the PostgreSQL
+    /// server is unreachable, starting or full.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`connect`](Self::connect). A rejected login fails at once.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn example(store: meshwork::Store) -> Result<(), meshwork::StoreError> {
+    /// let client = meshwork::Client::connect_within(store, Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn connect_within(store: Store, wait: Duration) -> Result<Self, StoreError> {
+        Self::over(Connection::open(store, false, wait).await?).await
+    }
+
     /// Connects, and with `may_upgrade` treats the schema as a node does. For the binary's commands.
     #[doc(hidden)]
     pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
-        let connection = Connection::open(store, may_upgrade).await?;
+        Self::over(Connection::open(store, may_upgrade, Duration::ZERO).await?).await
+    }
+
+    async fn over(connection: Connection) -> Result<Self, StoreError> {
         let placer = Arc::new(Placer::new(connection.store.call(Leases).await?));
         Ok(Self(Arc::new(Inner { connection, placer: Mutex::new((placer, Instant::now())) })))
     }

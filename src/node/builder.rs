@@ -587,6 +587,15 @@ impl MeshBuilder {
         self
     }
 
+    /// Sets how long a starting node retries while its PostgreSQL server is unreachable, starting or
+    /// full. A rejected login, such as a wrong password, fails at once. Defaults to 1 minute.
+    ///
+    /// Range: 0s to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
+    pub fn store_wait(mut self, wait: Duration) -> Self {
+        self.config.store_wait = wait;
+        self
+    }
+
     /// Limits how many handlers can hold a [`PgTransaction`](crate::PgTransaction) at once.
     ///
     /// Each transaction uses its own database connection. Further handlers wait for a free one.

@@ -13,6 +13,7 @@ mesh_name = "ours"
 store = "jobs.db"
 durability = "normal"
 busy_wait = "3s"
+store_wait = "7s"
 connections = 9
 password_file = "db.password"
 auto_migrate = false

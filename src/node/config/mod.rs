@@ -51,6 +51,7 @@ pub(crate) struct Config {
     pub(crate) store: Store,
     /// They take the place of what the store's own options say.
     pub(crate) of_store: StoreSettings,
+    pub(crate) store_wait: Duration,
     /// That of a store in memory.
     pub(crate) memory_clock: StoreClock,
     pub(crate) slots: usize,
@@ -113,6 +114,7 @@ impl Config {
             tags: Vec::new(),
             store: Store::memory(),
             of_store: StoreSettings::default(),
+            store_wait: Duration::from_secs(60),
             memory_clock: StoreClock::default(),
             wire_version: WireVersion::default(),
             #[cfg(all(feature = "periodic", feature = "settings"))]

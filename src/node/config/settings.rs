@@ -569,6 +569,12 @@ static SETTINGS: &[Setting] = &[
          wait is capped at a third of `lease_term`. A higher value rides out longer outages but \
          reports errors later.",
     ),
+    Setting::new(
+        "store_wait",
+        Field::Time(|c| &mut c.store_wait, Duration::ZERO..=DAY),
+        "How long a starting node waits for a PostgreSQL server that is unreachable or starting. A \
+         rejected login fails at once.",
+    ),
     #[cfg(feature = "postgres")]
     Setting::new(
         "connections",

@@ -137,7 +137,7 @@ pub(crate) async fn open(
             use meshwork_actors::store::postgres::PostgresStore;
             let mut options = PostgresOptions::clone(options);
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
-            let opened = PostgresStore::open(options).await;
+            let opened = PostgresStore::open_within(options, config.store_wait).await;
             let postgres = opened.map_err(|e| StoreError::Unusable(e.to_string()))?;
             let slot = Unstarted::<PostgresStore>::new("PostgresStore", STORE_BOUND);
             let handle = StoreHandle::of(&slot.addr());

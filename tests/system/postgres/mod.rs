@@ -15,6 +15,7 @@ mod flows;
 mod generated;
 mod guest;
 mod json;
+mod late_start;
 mod limits;
 mod live_upgrade;
 mod lost_replies;

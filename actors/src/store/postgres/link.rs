@@ -81,7 +81,8 @@ impl Link {
     /// Connects, and checks that the server has the right store.
     pub(super) async fn open(database: &Database) -> Result<Self, Trouble> {
         let era = database.state().era;
-        let connection = connect(database.options()).await.map_err(Trouble::Unreachable)?;
+        let connection =
+            connect(database.options()).await.map_err(|it| Trouble::Unreachable(it.reason))?;
         let mut link = Self {
             connection,
             database: database.clone(),

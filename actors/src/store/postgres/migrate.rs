@@ -1,19 +1,21 @@
 //! Creates and upgrades the schema.
 
 use std::pin::pin;
+use std::time::Duration;
 
-use actix_rt::time::{sleep, timeout};
+use actix_rt::time::{Instant, sleep, timeout};
 use tokio::sync::mpsc;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Error, Row};
 
-use super::connect::{Connection, connect, explain};
+use super::connect::{Connection, Failure, connect, explain};
 use super::options::PostgresOptions;
 use super::repair::{Damage, REPAIR, has_lagging_sequences};
 use super::schema::{MIGRATIONS, Migration, in_schema};
 use super::stage::{Index, Stage, begin, lift_timeouts};
 use crate::store::limits::{
     BUSY_WAIT, MIGRATION_LOCK_WAIT, MIGRATION_REPORT_EVERY, MIGRATION_TRIES_MAX, RECONNECT_PAUSE,
+    RECONNECT_PAUSE_MAX,
 };
 
 /// Why a database cannot be used as a store.
@@ -78,15 +80,18 @@ pub async fn migrate_to(
     options: &PostgresOptions,
     migrations: &[Migration],
 ) -> Result<Migrated, ConnectError> {
-    let (mut migrator, found) = Migrator::connect(options, migrations).await?;
+    let (mut migrator, found) = Migrator::connect(options, migrations, Duration::ZERO).await?;
     let found = migrator.repair(found).await?;
     let to = migrator.upgrade(found).await?.version;
     Ok(Migrated { from: found.version, to })
 }
 
 /// Checks the schema, upgrades it if the options allow that, and returns the id of the store.
-pub(super) async fn prepare(options: &PostgresOptions) -> Result<i64, ConnectError> {
-    let (mut migrator, found) = Migrator::connect(options, MIGRATIONS).await?;
+pub(super) async fn prepare(
+    options: &PostgresOptions,
+    wait: Duration,
+) -> Result<i64, ConnectError> {
+    let (mut migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
     // Only the operator knows whether the rows of an empty copy are still to come.
     if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
         let (database, reason) = (options.to_string(), damage.to_string());
@@ -124,19 +129,50 @@ struct Migrator<'a> {
 }
 
 impl<'a> Migrator<'a> {
+    /// Connects, and retries for up to `wait` while the server is unavailable.
     async fn connect(
         options: &'a PostgresOptions,
         migrations: &'a [Migration],
+        wait: Duration,
     ) -> Result<(Self, Found), ConnectError> {
+        let (began, mut reported) = (Instant::now(), String::new());
+        loop {
+            let reason = match Self::connect_once(options, migrations).await {
+                Ok(connected) => return Ok(connected),
+                Err(failure) if failure.is_transient && !wait.is_zero() => failure.reason,
+                Err(failure) => return Err(failed(options, failure.reason)),
+            };
+            let Some(left) = wait.checked_sub(began.elapsed()).filter(|it| !it.is_zero()) else {
+                return Err(failed(options, format!("{reason}; gave up after waiting {wait:?}")));
+            };
+            if reason != reported {
+                tracing::warn!(
+                    database = %options,
+                    %reason,
+                    ?wait,
+                    runbook = "docs/RUNBOOK.md#late-database",
+                    "the database is not available yet; waiting for it",
+                );
+                reported = reason;
+            }
+            sleep(left.min(RECONNECT_PAUSE_MAX)).await;
+        }
+    }
+
+    async fn connect_once(
+        options: &'a PostgresOptions,
+        migrations: &'a [Migration],
+    ) -> Result<(Self, Found), Failure> {
         let connected = async {
             let Connection { client, messages, is_pooled, .. } = connect_patiently(options).await?;
             let migrator = Self { options, migrations, client, messages, is_pooled };
-            let found = migrator.read().await.map_err(|e| failed(options, explain(&e)))?;
+            let found = migrator.read().await?;
             Ok((migrator, found))
         };
         let limit = options.busy_wait.max(BUSY_WAIT);
         let connected = timeout(limit, connected).await;
-        connected.unwrap_or_else(|_| Err(failed(options, format!("no response within {limit:?}"))))
+        connected
+            .unwrap_or_else(|_| Err(Failure::transient(format!("no response within {limit:?}"))))
     }
 
     async fn repair(&self, found: Found) -> Result<Found, ConnectError> {
@@ -170,7 +206,8 @@ impl<'a> Migrator<'a> {
         if matches!(self.migrations.get(found.version), Some(Migration::Indexed { .. }))
             || self.migrations.iter().skip(found.version).any(is_index)
         {
-            builder = Some(connect_patiently(options).await?.client);
+            let connection = connect_patiently(options).await;
+            builder = Some(connection.map_err(|it| failed(options, it.reason))?.client);
         }
         while found.version < known {
             match self.apply_stage(builder.as_ref()).await {
@@ -308,11 +345,10 @@ impl<'a> Migrator<'a> {
 }
 
 /// Connects, and lifts the role's timeouts unless the session belongs to a pooler.
-async fn connect_patiently(options: &PostgresOptions) -> Result<Connection, ConnectError> {
-    let connection = connect(options).await.map_err(|reason| failed(options, reason))?;
+async fn connect_patiently(options: &PostgresOptions) -> Result<Connection, Failure> {
+    let connection = connect(options).await?;
     if !connection.is_pooled {
-        let lifted = connection.client.batch_execute(&lift_timeouts(false)).await;
-        lifted.map_err(|e| failed(options, explain(&e)))?;
+        connection.client.batch_execute(&lift_timeouts(false)).await?;
     }
     Ok(connection)
 }

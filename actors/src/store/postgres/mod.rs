@@ -63,6 +63,7 @@ mod waits;
 mod worker;
 
 use std::fmt;
+use std::time::Duration;
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
@@ -139,7 +140,19 @@ impl PostgresStore {
     ///
     /// Returns a [`ConnectError`], which names the remedy.
     pub async fn open(options: PostgresOptions) -> Result<Self, ConnectError> {
-        let id = migrate::prepare(&options).await?;
+        Self::open_within(options, Duration::ZERO).await
+    }
+
+    /// Does the same as [`open`](Self::open), but retries for up to `wait` while the server is unavailable.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConnectError`], without waiting if the server rejects the login.
+    pub async fn open_within(
+        options: PostgresOptions,
+        wait: Duration,
+    ) -> Result<Self, ConnectError> {
+        let id = migrate::prepare(&options, wait).await?;
         Ok(Self { database: Database::new(options, id), queues: RequestQueues::default() })
     }
 

@@ -141,7 +141,7 @@ impl ServerFacts {
     /// Returns why the server did not answer within `busy_wait`.
     pub async fn ask(options: &PostgresOptions) -> Result<Self, String> {
         let asked = timeout(options.busy_wait, async {
-            let connection = connect(options).await?;
+            let connection = connect(options).await.map_err(|it| it.reason)?;
             Self::read(&connection, options.schema()).await.map_err(|e| explain(&e))
         });
         asked.await.unwrap_or_else(|_| Err(format!("no response within {:?}", options.busy_wait)))

@@ -14,7 +14,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::super::options::hosts::Host;
 use super::super::options::security::{Mode, Security};
 use super::super::options::{PASSWORD_VARIABLE, PostgresOptions};
-use super::errors::explain_login;
+use super::errors::{Failure, explain_login, is_transient};
 use super::{memory, tls};
 
 /// The future that does a connection's I/O. Unencrypted connections have the same type, so that the
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
     options: &PostgresOptions,
     host: &Host,
     password: Option<&[u8]>,
-) -> Result<Login, String> {
+) -> Result<Login, Failure> {
     let security = &options.security;
     let mut config = options.config.clone();
     config.host(&host.name).port(host.port).channel_binding(security.channel_binding);
@@ -58,12 +58,14 @@ pub(super) async fn log_in(
         ),
         (text, _) => text,
     };
+    let fail =
+        |error: &Error| Failure { reason: explain(error), is_transient: is_transient(error) };
 
     // As in libpq, a Unix socket is never encrypted.
     let mode = if host.is_socket() { Mode::Disable } else { security.mode };
     let (tls, negotiation) = match mode {
-        Mode::Disable => (tls::unused()?, SslNegotiation::Postgres),
-        _ => (tls::connector(security)?, security.negotiation),
+        Mode::Disable => (tls::unused().map_err(Failure::permanent)?, SslNegotiation::Postgres),
+        _ => (tls::connector(security).map_err(Failure::permanent)?, security.negotiation),
     };
     config.ssl_negotiation(negotiation).ssl_mode(match mode {
         Mode::Disable | Mode::Allow => SslMode::Disable,
@@ -73,12 +75,14 @@ pub(super) async fn log_in(
     let (client, driver) = match config.connect(tls.clone()).await {
         Ok(connected) => connected,
         Err(error) => {
-            let first = explain(&error);
+            let first = fail(&error);
             let Some(other) = second_try(mode, security, &error) else { return Err(first) };
             let connected = config.ssl_mode(other).connect(tls.clone()).await;
-            connected.map_err(|error| match explain(&error) {
-                second if second == first => first,
-                second => format!("{first}; {second}"),
+            connected.map_err(|error| match fail(&error) {
+                second if second.reason == first.reason => first,
+                second => {
+                    Failure { reason: format!("{}; {}", first.reason, second.reason), ..second }
+                }
             })?
         }
     };
@@ -86,12 +90,14 @@ pub(super) async fn log_in(
     let mut driver = Box::new(driver);
     // The driver is polled here instead of spawned, so that giving up on a hung server closes the socket.
     let probed = match select(pin!(probe(&client)), &mut driver).await {
-        Either::Left((probed, _)) => probed.map_err(|error| explain(&error)),
+        Either::Left((probed, _)) => probed.map_err(|error| fail(&error)),
         Either::Right((ended, probe)) => {
             // A server that sends an error and closes the connection ends the driver first.
             let answer = futures_util::FutureExt::now_or_never(probe).and_then(Result::err);
             let error = answer.filter(|error| !error.is_closed()).or(ended.err());
-            Err(error.map_or("the server closed the connection".into(), |error| explain(&error)))
+            Err(error.map_or(Failure::transient("the server closed the connection"), |error| {
+                fail(&error)
+            }))
         }
     };
     let (is_pooled, is_standby, is_read_only) = probed?;

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, CancelToken, Client};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-pub(super) use self::errors::explain;
+pub(super) use self::errors::{Failure, explain};
 use self::login::Login;
 pub(super) use self::pool::{cancel, pool, take};
 use super::options::PostgresOptions;
@@ -58,7 +58,7 @@ impl Canceller {
 /// # Errors
 ///
 /// Returns the reason why each host failed. The text never contains the password.
-pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, String> {
+pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, Failure> {
     let Login { client, mut driver, tls, is_pooled, .. } = search::search(options).await?;
     let (sender, messages) = mpsc::channel(SERVER_MESSAGES_MAX);
     actix_rt::spawn(async move {

@@ -74,7 +74,7 @@ impl Connect for PoolConnector {
                     // The client's next request reports a broken connection.
                     Ok((client, actix_rt::spawn(async { drop(driver.await) })))
                 }
-                Err(reason) => Err(memory::error(reason).await),
+                Err(failure) => Err(memory::error(failure.reason).await),
             }
         })
     }

@@ -8,19 +8,28 @@ use tokio::net::lookup_host;
 
 use super::super::options::PostgresOptions;
 use super::super::options::hosts::{Host, Outcome, Target};
+use super::errors::Failure;
 use super::login::{Login, log_in};
 use crate::store::limits::CONNECT_WAIT;
 
 /// Returns a connection to the first suitable server, or the reason why each host failed.
 ///
 /// The future is boxed because it is large, and would otherwise be a part of every caller's future.
-pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, String>> {
+pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, Failure>> {
     Box::pin(async move {
         let password = timeout(options.busy_wait, options.password.current()).await;
         let password = password.map_err(|_| {
-            format!("the password callback did not finish within {:?}", options.busy_wait)
-        })??;
-        let mut search = Search { options, password, second_best: None, failures: Vec::new() };
+            let limit = options.busy_wait;
+            Failure::transient(format!("the password callback did not finish within {limit:?}"))
+        })?;
+        let password = password.map_err(Failure::permanent)?;
+        let mut search = Search {
+            options,
+            password,
+            second_best: None,
+            failures: Vec::new(),
+            is_transient: true,
+        };
         for host in options.hosts.ordered(options.hosts.all.clone()) {
             let attempt = options.hosts.attempt(&host);
             match search.host(&host).await {
@@ -31,7 +40,10 @@ pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, S
                 Err(outcome) => attempt.end(outcome),
             }
         }
-        search.second_best.ok_or_else(|| search.failures.join("; "))
+        search.second_best.ok_or_else(|| Failure {
+            reason: search.failures.join("; "),
+            is_transient: search.is_transient,
+        })
     })
 }
 
@@ -41,6 +53,8 @@ struct Search<'a> {
     /// A connection that will do if no server of the preferred kind is found.
     second_best: Option<Login>,
     failures: Vec<String>,
+    /// Whether no server has rejected the login.
+    is_transient: bool,
 }
 
 impl Search<'_> {
@@ -76,7 +90,10 @@ impl Search<'_> {
                         self.fail(host, reason)
                     }
                 },
-                Ok(Err(reason)) => self.fail(host, &reason),
+                Ok(Err(Failure { reason, is_transient })) => {
+                    self.is_transient &= is_transient;
+                    self.fail(host, &reason)
+                }
                 Err(_) => {
                     self.fail(host, &format!("no response within {limit:?} (connect_timeout)"));
                     Outcome::Hung
