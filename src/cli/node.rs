@@ -70,6 +70,8 @@ async fn live(
     let socket = socket::bind(&path).await.map_err(|e| format!("--socket: {e}"))?;
     let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
     args.http.warn_of_single_token();
+    warn_of_ignored_url(&builder);
+    let mut waiting = meshwork::commands::watch_start(&builder);
     let (builder, commands) = Commands::register(builder, run);
     let builder = if run.commands.is_empty() { builder.job(digest::handle) } else { builder };
     let mut start = std::pin::pin!(builder.status_socket(None).start());
@@ -79,6 +81,7 @@ async fn live(
             // Its handlers may run before a seed has answered.
             let mesh = tokio::select! {
                 mesh = &mut start => mesh.map_err(not_started)?,
+                Ok(_) = waiting.wait_for(|is_waiting| *is_waiting) => return Ok(ExitCode::SUCCESS),
                 signal = signals.next() => return Ok(ExitCode::from(signals::exit_status(signal))),
             };
             return Ok(leave(&mesh, &commands, &mut signals, Cause::Signal).await);
@@ -131,6 +134,20 @@ async fn live(
             Err(reason) => Err(format!("the node has stopped: {reason}")),
             Ok(cause) => Ok(leave(&mesh, &commands, &mut signals, cause).await),
         },
+    }
+}
+
+/// Hosting platforms set `DATABASE_URL`, and discard local files at each deployment.
+fn warn_of_ignored_url(builder: &MeshBuilder) {
+    if let Some(file) = meshwork::commands::store_file(builder)
+        && std::env::var_os("DATABASE_URL").is_some_and(|url| !url.is_empty())
+    {
+        tracing::warn!(
+            file,
+            runbook = "docs/RUNBOOK.md#local-store",
+            "DATABASE_URL is set, but this node keeps its jobs in a local file; to use that \
+             database, set MESHWORK_STORE to its URL",
+        );
     }
 }
 

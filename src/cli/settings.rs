@@ -12,9 +12,11 @@ use crate::cli::run_settings::RunSettings;
 
 /// Names the file where `--config` does not.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
+/// The gossip address of a node that was given an id.
+const BIND_DEFAULT: &str = "127.0.0.1:7946";
 /// What `meshwork node` has in place of an embedded node's defaults: nodes share a file, and others find
 /// them.
-const OWN_DEFAULTS: [(&str, &str); 2] = [("bind", "127.0.0.1:7946"), ("store", FILE_DEFAULT)];
+const OWN_DEFAULTS: [(&str, &str); 2] = [("bind", BIND_DEFAULT), ("store", FILE_DEFAULT)];
 
 /// The settings that flags gave, as text. They are read after those of the file and the environment, by the
 /// same rules, so that clap never shows one: it may have a password.
@@ -143,23 +145,20 @@ pub(crate) fn defaults(id: &str) -> Result<MeshBuilder, String> {
 }
 
 /// Applies the settings file, then the environment, then the flags. An error names its source. The node is
-/// called `id` unless one of the sources names it. Also returns the commands from the settings file.
+/// called `id` unless one of the sources names it, and an empty id is generated.
+/// Also returns the commands from the settings file.
 pub(crate) fn configure(
     id: &str,
     config: Option<&Path>,
     flags: &SettingFlags,
 ) -> Result<(MeshBuilder, RunSettings), String> {
-    let (mut builder, mut run) = (defaults(id)?, RunSettings::default());
+    // The default address depends on whether a source names the node.
+    let (mut builder, mut run) = (defaults(id)?.bind(""), RunSettings::default());
     if let Some(path) = file(config) {
         let read = commands::settings_file(builder, &path, &mut |key, text| run.set(key, text));
         builder = read.map_err(|e| e.to_string())?;
     }
     builder = builder.settings_env().map_err(|e| e.to_string())?;
-    builder = flags.apply(builder)?;
-    if builder.node_id().is_empty() {
-        return Err(
-            "the node has no name; set --id, MESHWORK_ID, or `id` in the settings file".into()
-        );
-    }
+    builder = commands::fill_defaults(flags.apply(builder)?, BIND_DEFAULT);
     Ok((builder, run))
 }

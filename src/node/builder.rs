@@ -55,7 +55,7 @@ use crate::wiring::placement::Placement;
 
 /// Configures and starts a node.
 ///
-/// Create a builder with [`Mesh::builder`], register handlers with [`job`](Self::job), and call
+/// Create a builder with [`Mesh::on`] or [`Mesh::builder`], register handlers with [`job`](Self::job), and call
 /// [`start`](Self::start). By default the node runs alone, listens on a free loopback port, and
 /// keeps its jobs in memory. Settings are validated when the node starts. The page
 /// `docs/reference/settings.md` in this package lists them all.
@@ -100,6 +100,26 @@ pub struct MeshBuilder {
 
 // This method is here because the builder depends on the handle, and not the other way round.
 impl Mesh {
+    /// Returns a builder for a node that keeps its jobs in `store`, and needs no other setting.
+    ///
+    /// The node's id is the host name with a random suffix, so any number of identical replicas can
+    /// run this code. They share their work through the store, and need not reach each other.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn example(store: Store) -> Result<(), StartError> {
+    /// let mesh = Mesh::on(store).start_on_own_thread().await?;
+    /// println!("running as {}", mesh.id());
+    /// # Ok(()) }
+    /// ```
+    pub fn on(store: Store) -> MeshBuilder {
+        let mut builder = MeshBuilder::new("");
+        builder.config.generate_id();
+        builder.store(store)
+    }
+
     /// Returns a builder for a node named `id`.
     ///
     /// The name must be unique in the mesh and consist of 1 to 64 bytes of visible text without
@@ -447,6 +467,12 @@ impl MeshBuilder {
     }
 
     // Settings. Each method sets one or several entries of the list in `config::settings`.
+
+    /// Sets the node's name, which must be unique in the mesh. See [`Mesh::builder`].
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.config.id = id.into();
+        self
+    }
 
     /// Returns the node name that is currently configured.
     pub fn node_id(&self) -> &str {
@@ -1067,6 +1093,9 @@ impl MeshBuilder {
     }
 
     /// Starts the node on the current actix `System`.
+    ///
+    /// This waits up to [`store_wait`](Self::store_wait) for the database. If another process has a
+    /// lease under the same id and may be alive, it also waits up to one lease term.
     ///
     /// If seeds are configured, this waits up to 3 s for one of them to respond. The node starts
     /// even if none does, and keeps retrying them in the background.

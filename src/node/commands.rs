@@ -43,6 +43,29 @@ pub fn watch_drain(mesh: &Mesh) -> DrainWatch {
     mesh.watch_drain()
 }
 
+/// Generates an id if the builder's is empty. An empty `bind` becomes `named_bind`, or a free port if
+/// the id was generated, so that several such nodes can share a machine.
+pub fn fill_defaults(mut builder: MeshBuilder, named_bind: &str) -> MeshBuilder {
+    let config = &mut builder.config;
+    if config.bind.is_empty() {
+        config.bind = if config.id.is_empty() { "127.0.0.1:0" } else { named_bind }.into();
+    }
+    if config.id.is_empty() {
+        config.generate_id();
+    }
+    builder
+}
+
+/// Returns the path of the store, if that is a SQLite file.
+pub fn store_file(builder: &MeshBuilder) -> Option<String> {
+    builder.config.store.text().filter(|_| builder.config.store.is_sqlite())
+}
+
+/// Returns a flag that is set while the node's start waits for its database or for its id.
+pub fn watch_start(builder: &MeshBuilder) -> tokio::sync::watch::Receiver<bool> {
+    builder.program.waiting.0.subscribe()
+}
+
 /// Returns the value of the setting `cancel_grace`.
 pub fn cancel_grace(builder: &MeshBuilder) -> Duration {
     builder.config.cancel_grace

@@ -256,9 +256,20 @@ fn a_wrong_variable_or_flag_is_named() {
     let said =
         print_config(temp.path(), &["--id", "a", "--buffer", "4", "--steal-threshold", "5"], &[]);
     assert_eq!(said, Err("1error: --steal-threshold is 5, must be 0 to 4\n".into()));
-    let says =
-        "2error: the node has no name; set --id, MESHWORK_ID, or `id` in the settings file\n";
-    assert_eq!(print_config(temp.path(), &[], &[]), Err(says.into()));
+}
+
+#[test]
+fn a_node_without_an_id_takes_a_free_port_and_prints_no_id() {
+    let temp = tempfile::tempdir().expect("a temporary folder");
+    for (args, id, port) in [
+        (&[][..], "# id: the host name", 0),
+        (&["--bind", "127.0.0.1:7946"], "# id: the host name", 7946),
+        (&["--id", "a"], "id = \"a\"", 7946),
+    ] {
+        let said = print_config(temp.path(), args, &[]).expect("it is right");
+        let bind = format!("\nbind = \"127.0.0.1:{port}\"");
+        assert!(said.contains(id) && said.contains(&bind), "{said}");
+    }
 }
 
 #[test]

@@ -39,11 +39,11 @@ fn released_settings_exist() {
         }
     }
 
-    // The node has no name unless it reads the file.
     let sandbox = Sandbox::default();
     fs::write(sandbox.path("node.toml"), "id = \"a\"\n").unwrap();
     let mut print = sandbox.command(&["node", "--print-config"]);
-    if print.env("MESHWORK_CONFIG", "node.toml").output().unwrap().status.success() {
+    let printed = print.env("MESHWORK_CONFIG", "node.toml").output().unwrap().stdout;
+    if String::from_utf8_lossy(&printed).contains("id = \"a\"") {
         facts.insert("the settings file: variable MESHWORK_CONFIG".into());
     }
     assert_nothing_removed("settings.txt", &facts);

@@ -5,6 +5,7 @@
 //! `check` validates the result.
 
 pub(super) mod check;
+mod id;
 pub(super) mod keys;
 mod queues;
 mod retention;
@@ -38,6 +39,8 @@ use crate::node::config::store::{Store, StoreSettings};
 #[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) id: String,
+    /// The id that was generated, which a setting may have replaced since.
+    pub(crate) generated_id: Option<String>,
     pub(crate) mesh_name: String,
     pub(crate) bind: String,
     pub(crate) steal_bind: Option<String>,
@@ -102,6 +105,7 @@ impl Config {
         let deque = DequeConfig::default();
         Self {
             id: id.into(),
+            generated_id: None,
             mesh_name: "meshwork".into(),
             bind: "127.0.0.1:0".into(),
             steal_bind: None,
@@ -147,6 +151,10 @@ impl Config {
             other_tenants: TenantOptions::default(),
             blocking_threads: processors,
         }
+    }
+
+    pub(crate) fn generate_id(&mut self) {
+        self.id.clone_from(self.generated_id.insert(id::generate()));
     }
 
     /// Where one setting bounds another, and only one of the two was changed, the bounded one follows: no setting

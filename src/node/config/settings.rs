@@ -536,10 +536,10 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "id",
         Field::Name(|c| &mut c.id),
-        "The node's name, which must be unique in its mesh. Reuse the same name when the node \
-         restarts.",
+        "The node's name, which must be unique in its mesh. Leave it unset for identical \
+         replicas. Without it, `meshwork node` also defaults to a free port.",
     )
-    .by_default("none (required)"),
+    .by_default("the host name with a random suffix"),
     Setting::new(
         "mesh_name",
         Field::Text(|c| &mut c.mesh_name),
@@ -657,7 +657,7 @@ static SETTINGS: &[Setting] = &[
         "seeds",
         Field::Seeds(|c| &mut c.seeds),
         "The gossip addresses of nodes through which to join the mesh. Two or three long-lived \
-         nodes are enough. Unreachable seeds are retried.",
+         nodes are enough. Unreachable seeds are retried. Nodes with a key need none.",
     )
     .or("seed"),
     Setting::new(

@@ -132,7 +132,9 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
             text.push_str(&format!("\n[{of}]\n"));
             table = of;
         }
-        match setting.show(&mut config) {
+        // Every node that read the file would get the same id.
+        let is_generated = key == "id" && config.generated_id.as_ref() == Some(&config.id);
+        match setting.show(&mut config).filter(|_| !is_generated) {
             Some(value) => text.push_str(&format!("{key} = {value}\n")),
             None if setting.is_secret() => {
                 text.push_str(&format!("# {key}: not shown; the node {keyring}\n"));

@@ -117,7 +117,7 @@ pub enum StartError {
     /// Another running node has the same id.
     #[error(
         "node id `{id}` is in use: the node at {holder} has the same id; choose another id, or stop \
-         that node first"
+         that node first. Identical replicas should set no id, so that each generates its own"
     )]
     IdInUse {
         /// The duplicate node id.

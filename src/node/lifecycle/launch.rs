@@ -55,7 +55,7 @@ use crate::node::config::keys::Exposure;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::machines;
 use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
-use crate::node::lifecycle::start::{self, Opened, Ports};
+use crate::node::lifecycle::start::{self, Opened, Ports, Waiting};
 use crate::node::lifecycle::system;
 use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
@@ -69,6 +69,7 @@ use crate::wiring::singletons::{Definition, Singletons};
 /// The code and values that the embedding program supplies, as opposed to its settings.
 pub(crate) struct Program {
     pub(crate) placement: Placement,
+    pub(crate) waiting: Waiting,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
@@ -89,6 +90,7 @@ impl Default for Program {
     fn default() -> Self {
         Self {
             placement: Placement::default(),
+            waiting: Waiting::default(),
             links: Arc::new(DirectLinks),
             data: HashMap::new(),
             handlers: Registrations::default(),
@@ -214,7 +216,7 @@ pub(crate) async fn start_actors(
     let has_actors = config.slots > 0 && !codecs.is_empty();
     let arbiters = Arbiters::new(&program.placement, has_actors).map_err(StartError::Arbiter)?;
     let (deaths, reports) = Deaths::new();
-    let opened = start::open(&config, &arbiters, &deaths, &checked.id).await;
+    let opened = start::open(&config, &arbiters, &deaths, &checked.id, &program.waiting).await;
     let Opened { handle: store, own: own_store, notices } = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -247,7 +249,7 @@ pub(crate) async fn start_actors(
             mesh,
             (advertised_gossip, &gossip.tcp),
             (here.clone(), slots, process.clone()),
-            connector.as_ref(),
+            (connector.as_ref(), &program.waiting),
             &config.store,
         );
         let (registered, at) = registered.await?;

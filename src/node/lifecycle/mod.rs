@@ -5,6 +5,7 @@ pub(super) mod error;
 pub(super) mod join;
 pub(super) mod launch;
 mod machines;
+mod predecessor;
 pub(super) mod registrations;
 pub(super) mod remote_drain;
 pub(super) mod serve;

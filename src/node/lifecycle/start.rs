@@ -6,14 +6,13 @@
 //! still in use. Meanwhile it answers the same question from others, so two nodes that restart on
 //! each other's addresses do not wait for each other. A listener that accepts the connection but
 //! stays silent gets half a second plus four round trips, or longer if the earlier process is known
-//! to be alive.
+//! to be alive. Silence proves nothing, so the node then waits for the lease to be renewed or to expire.
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use meshwork_actors::membership::gossip_socket::{self, Bound};
 use meshwork_actors::runtime::clock::{Clock, unix_ms};
-use meshwork_actors::runtime::process;
 use meshwork_actors::runtime::start::{Deaths, Running, Unstarted};
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
@@ -26,16 +25,18 @@ use meshwork_actors::transport::listener::listen;
 use meshwork_protocol::handlers::HandlerSet;
 use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::limits::RESPONSE_TIMEOUT;
-use meshwork_protocol::store::{Identify, LeaseOf, LeaseRow, Register, Registered, StoreError};
+use meshwork_protocol::store::{Identify, LeaseOf, Reaped, Register, Registered, StoreError};
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::StreamError;
+use tokio::sync::watch;
 
 use crate::node::config::Config;
 use crate::node::config::check::Checked;
 use crate::node::config::store::{Kind, Store};
 use crate::node::lifecycle::error::StartError;
+use crate::node::lifecycle::predecessor::{has_exited, outlast};
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::STORE_BOUND;
 
@@ -46,6 +47,19 @@ const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
 /// How long the last node of this name has to answer, beside some round trips, where nothing is known of
 /// its process: what accepts there may be another program, which says nothing.
 const HOLDER_WAIT: Duration = Duration::from_millis(500);
+
+/// Shows whether a start is in a long wait, during which it holds no lease and can simply be dropped.
+#[derive(Default)]
+pub(crate) struct Waiting(pub(crate) watch::Sender<bool>);
+
+impl Waiting {
+    async fn during<T>(&self, wait: impl Future<Output = T>) -> T {
+        self.0.send_replace(true);
+        let output = wait.await;
+        self.0.send_replace(false);
+        output
+    }
+}
 
 /// The ports of a node, bound, and the addresses that others are told.
 pub(crate) struct Ports {
@@ -100,6 +114,7 @@ pub(crate) async fn open(
     arbiters: &Arbiters,
     deaths: &Deaths,
     id: &NodeId,
+    waiting: &Waiting,
 ) -> Result<Opened, StartError> {
     let Config { store, lease_term, .. } = config;
     match &store.0 {
@@ -137,7 +152,8 @@ pub(crate) async fn open(
             use meshwork_actors::store::postgres::PostgresStore;
             let mut options = PostgresOptions::clone(options);
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
-            let opened = PostgresStore::open_within(options, config.store_wait).await;
+            let opened =
+                waiting.during(PostgresStore::open_within(options, config.store_wait)).await;
             let postgres = opened.map_err(|e| StoreError::Unusable(e.to_string()))?;
             let slot = Unstarted::<PostgresStore>::new("PostgresStore", STORE_BOUND);
             let handle = StoreHandle::of(&slot.addr());
@@ -158,75 +174,78 @@ pub(crate) async fn identify(
     Ok(mesh.with_lease_term(config.lease_term).with_version(config.wire_version))
 }
 
-/// Registers a new generation, unless the store's record of the last one answers; with the time before
-/// the request, from which the lease counts.
+/// Registers a new generation, unless the previous one is alive. Also returns the time before the
+/// request, from which the lease counts.
 pub(crate) async fn register(
     store: &StoreHandle,
-    Checked { id, keyring, .. }: &Checked,
+    Checked { id, keyring, lease, .. }: &Checked,
     mesh: MeshIdentity,
     (gossip, listener): (SocketAddr, &TcpListener),
     (handlers, slots, process): (HandlerSet, u32, Option<String>),
-    connector: &dyn Connector,
+    (connector, waiting): (&dyn Connector, &Waiting),
     kind: &Store,
 ) -> Result<(Registered, Instant), StartError> {
-    let last = store.call(LeaseOf { node: id.clone() }).await?;
-    let over = last.as_ref().map_or(Generation(0), |row| row.owner.generation);
-    // Nobody answers as the last one: unless its process is known to live, it has ended.
-    let ended = last.as_ref().and_then(process_of).unwrap_or(true);
-    if let Some(row) = last
-        && !row.reaped
-        // Who has ended answers nothing: another program may have its address, and be silent.
-        && let has_ended = process_of(&row)
-        && has_ended != Some(true)
-        && let Some(holder) = row.gossip
-        && holder != gossip
-    {
-        // Another node may be starting that asks this one the same: each says who it is meanwhile.
-        let me = Sender { node: id.clone(), generation: Generation::default() };
-        let me = Endpoint::without_lease(mesh, me, gossip, keyring.clone());
-        let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
-        let listener =
-            listener.map_err(|source| StartError::Bind { what: "bind", addr: gossip, source })?;
-        let answers = tokio::select! {
-            answers = answers_to(&me, holder, connector, has_ended.is_some()) => answers,
-            never = listen(listener, me.clone(), Port::Gossip, async |_| Ok(())) => match never {},
+    let mut was_overtaken = false;
+    loop {
+        let last = store.call(LeaseOf { node: id.clone() }).await?;
+        let mut reaped = Reaped::default();
+        if let Some(row) = last.as_ref().filter(|it| !it.reaped && has_exited(it) != Some(true)) {
+            let (holder, is_running) = (row.gossip.unwrap_or(gossip), has_exited(row).is_some());
+            let in_use = || StartError::IdInUse { id: id.clone(), holder };
+            // Another process has started at the same time and was faster. At this node's own address,
+            // it may instead be a predecessor whose commit went through late.
+            if was_overtaken && (is_running || holder != gossip) {
+                return Err(in_use());
+            }
+            // Another node may be starting that asks this one the same: each says who it is meanwhile.
+            let me = Sender { node: id.clone(), generation: Generation::default() };
+            let me = Endpoint::without_lease(mesh, me, gossip, keyring.clone());
+            let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
+            let listener = listener.map_err(|source| StartError::Bind {
+                what: "bind",
+                addr: gossip,
+                source,
+            })?;
+            let outlasted = async {
+                if holder != gossip && answers_to(&me, holder, connector, is_running).await {
+                    return Ok(None);
+                }
+                // The holder ran on this machine, and on a system without Linux's namespaces.
+                if kind.is_sqlite() && row.process.is_none() {
+                    return Ok(Some(Reaped::default()));
+                }
+                waiting.during(outlast(store, row, *lease)).await
+            };
+            reaped = tokio::select! {
+                outlasted = outlasted => outlasted?.ok_or_else(in_use)?,
+                never = listen(listener, me.clone(), Port::Gossip, async |_| Ok(())) => match never {},
+            };
+        }
+        let register = Register {
+            node: id.clone(),
+            // A store in memory forgets, so the wall clock stands in for its counter.
+            at_least: Generation(if kind.is_memory() { unix_ms() } else { 1 }),
+            gossip: Some(gossip),
+            over: Some(last.as_ref().map_or(Generation(0), |row| row.owner.generation)),
+            ended: last.as_ref().and_then(has_exited).unwrap_or(true),
+            process: process.clone(),
+            slots,
+            handlers: handlers.clone(),
         };
-        if answers {
-            return Err(StartError::IdInUse { id: id.clone(), holder });
+        let registered_at = Clock.now();
+        match store.call(register).await {
+            Ok(mut registered) => {
+                registered.requeued.extend(reaped.buffered.into_iter().chain(reaped.interrupted));
+                registered.dead.extend(reaped.dead);
+                return Ok((registered, registered_at));
+            }
+            Err(StoreError::Taken(..)) if !was_overtaken => was_overtaken = true,
+            Err(error) => return Err(error.into()),
         }
     }
-    // A store in memory forgets: the clock of day stands in for its counter.
-    let at_least = match &kind.0 {
-        Kind::Memory(_) => Generation(unix_ms()),
-        _ => Generation(1),
-    };
-    let registered_at = Clock.now();
-    let (node, over) = (id.clone(), Some(over));
-    let register =
-        Register { node, at_least, gossip: Some(gossip), over, ended, process, slots, handlers };
-    let mut answer = store.call(register.clone()).await;
-    if let Err(StoreError::Taken(..)) = answer {
-        let row = store.call(LeaseOf { node: id.clone() }).await?;
-        let holder = row.as_ref().and_then(|row| row.gossip).unwrap_or(gossip);
-        // Either a predecessor has given up on a commit that went through after all, or another process
-        // has started with this id at the same time and was faster.
-        let Some(row) = row.filter(|row| process_of(row).unwrap_or(holder == gossip)) else {
-            return Err(StartError::IdInUse { id: id.clone(), holder });
-        };
-        answer = store.call(Register { over: Some(row.owner.generation), ..register }).await;
-    }
-    Ok((answer?, registered_at))
-}
-
-/// Whether the process of a lease has ended, where that is known.
-fn process_of(lease: &LeaseRow) -> Option<bool> {
-    lease.process.as_deref().and_then(process::has_ended)
 }
 
 /// Whether a node of the name of `me` answers at `holder`.
-///
-/// Only a node that lives and is slow to answer is wrongly thought dead: then its store takes its jobs
-/// from it, and it stops.
 async fn answers_to(
     me: &Endpoint,
     holder: SocketAddr,

@@ -256,7 +256,9 @@ async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_
         // It may end by a reset.
         let _ = copy_bidirectional(&mut asks, &mut TcpStream::connect(new).await.unwrap()).await;
     };
-    let (node, ()) = tokio::join!(cluster.builder("a", &[1]).bind(new.to_string()).start(), relay);
+    // The node waits for the old lease to expire.
+    let node = cluster.builder("a", &[1]).lease_term(Duration::from_secs(2));
+    let (node, ()) = tokio::join!(node.bind(new.to_string()).start(), relay);
     node.unwrap().shutdown(Duration::ZERO).await;
     cluster.end().await;
 }

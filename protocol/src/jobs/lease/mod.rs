@@ -24,6 +24,7 @@ mod holder;
 mod link_watch;
 mod observer;
 mod orphans;
+mod succession;
 
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ pub use held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
 pub use holder::{Effect, Input, LeaseHolder};
 pub use observer::{Observer, ObserverEffect, ReapOutcome};
 pub use orphans::{Orphans, OrphansEffect, STRANDED};
+pub use succession::{Predecessor, Succession};
 
 use crate::time::micros;
 

@@ -1,0 +1,49 @@
+//! Waits for the end of an earlier lease of this node's id, by driving a [`Succession`].
+
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::runtime::process;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::jobs::lease::{LeaseConfig, Predecessor, Succession};
+use meshwork_protocol::store::{LeaseOf, LeaseRow, ListNodes, Reap, Reaped, StoreError};
+
+/// Returns whether the process of a lease has exited, if that is known.
+pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
+    lease.process.as_deref().and_then(process::has_ended)
+}
+
+/// Waits until `lease` may be replaced, and returns the jobs that this has released. Returns `None`
+/// if the holder is alive. `config` applies unless the holder has reported its own term.
+pub(super) async fn outlast(
+    store: &StoreHandle,
+    lease: &LeaseRow,
+    config: LeaseConfig,
+) -> Result<Option<Reaped>, StoreError> {
+    let LeaseRow { owner, renewals, .. } = lease;
+    let nodes = store.call(ListNodes).await?;
+    let term = nodes.iter().find(|it| it.node == owner.node).and_then(|it| it.lease_term);
+    let config = term.and_then(|term| LeaseConfig::with_term(term).ok()).unwrap_or(config);
+    tracing::warn!(
+        holder = %owner,
+        term = ?config.term(),
+        runbook = "docs/RUNBOOK.md#id-has-a-lease",
+        "another process holds a lease under this node's id; waiting to see whether it is renewed",
+    );
+    let succession = Succession::new(config, (owner.generation, *renewals), Clock.now());
+    loop {
+        let row = store.call(LeaseOf { node: owner.node.clone() }).await?;
+        let row = row.filter(|row| !row.reaped && has_exited(row) != Some(true));
+        match succession.judge(Clock.now(), row.map(|row| (row.owner.generation, row.renewals))) {
+            Predecessor::Alive => return Ok(None),
+            Predecessor::Gone => return Ok(Some(Reaped::default())),
+            Predecessor::Undecided(pause) => actix_rt::time::sleep(pause).await,
+            Predecessor::Expired => {
+                // A restart under the same id is the sign of a crash, unless the process still exists.
+                let ended = has_exited(lease).unwrap_or(true);
+                let reap = Reap { owner: owner.clone(), renewals: *renewals, ended };
+                if let Some(reaped) = store.call(reap).await? {
+                    return Ok(Some(reaped));
+                }
+            }
+        }
+    }
+}
