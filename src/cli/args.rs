@@ -293,6 +293,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
+    /// Exit once no job is running or due here, or becomes due within TIME [default: 0s]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "0s")]
+    #[arg(value_parser = meshwork::parse_duration)]
+    pub(crate) until_idle: Option<Duration>,
+
     /// Print the effective settings as TOML and exit
     #[arg(long)]
     pub(crate) print_config: bool,

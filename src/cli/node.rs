@@ -124,8 +124,11 @@ async fn live(
         tokio::select! {
             biased;
             _ = signals.next() => Ok(Cause::Signal),
-            () = drain.requested() => Ok(Cause::Operator),
+            () = drain.requested() => Ok(Cause::Request),
             reason = mesh.stopped() => Err(reason),
+            () = mesh.idle_for(args.until_idle.unwrap_or_default()), if args.until_idle.is_some() => {
+                Ok(Cause::Request)
+            }
         }
     };
     tokio::select! {
@@ -207,8 +210,8 @@ async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin
 enum Cause {
     /// A signal or an error. The next signal stops the node immediately.
     Signal,
-    /// A drain request. A service manager may send its SIGTERM afterwards, which must not abort jobs.
-    Operator,
+    /// A drain request or `--until-idle`. A SIGTERM that follows must not abort jobs.
+    Request,
 }
 
 async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals, cause: Cause) -> ExitCode {
@@ -220,13 +223,18 @@ async fn leave(mesh: &Mesh, commands: &Commands, signals: &mut Signals, cause: C
         limit.as_secs()
     ));
     let abort = async {
-        if cause == Cause::Operator {
+        if cause == Cause::Request {
             signals.next().await;
         }
         signals.next().await
     };
     tokio::select! {
         report = commands.drain(mesh, limit) => {
+            if let Some(reason) = &report.fault {
+                let error = format!("the node has stopped: {reason}");
+                systemd::failed(&error);
+                return output::exit_code(Err(error));
+            }
             let jobs = if report.finished { "all running jobs finished" } else { "unfinished jobs were aborted" };
             output::out(&format!("left the mesh: {jobs}, {} queued jobs were released", report.released));
             ExitCode::SUCCESS

@@ -226,3 +226,17 @@ fn a_command_gets_its_grace_period_however_it_redirects_its_output() {
         place.run(0, &format!("test -e clean.{id}"));
     }
 }
+
+#[test]
+fn a_worker_without_an_id_runs_what_is_due_and_what_a_crash_has_left() {
+    let script = Script::new(HANGS, "--slots 1 --lease-term 3s");
+    let ids = [(); 3].map(|()| script.enqueue(""));
+    script.place.until("test -s pid");
+    let Script { node, place } = script;
+    drop(node);
+    let worker = "DATABASE_URL=s3cret meshwork node --lease-term 3s --run 'it=touch $JOB_ID'";
+    let said = place.run(0, &format!("{worker} --until-idle 1m"));
+    assert!(said.contains("DATABASE_URL is set") && !said.contains("s3cret"), "{said}");
+    place.run(0, &format!("ls {}", ids.join(" ")));
+    assert!(!place.run(0, "meshwork node --until-idle").contains("DATABASE_URL"));
+}

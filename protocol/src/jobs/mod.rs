@@ -6,6 +6,7 @@ pub mod credit;
 pub mod deque;
 pub mod drain;
 pub mod executor;
+pub mod idle;
 mod inserts;
 pub mod lease;
 pub mod nudge;

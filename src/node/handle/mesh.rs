@@ -1168,7 +1168,10 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// Returns an I/O error if the signal handlers cannot be installed. In that case `server` has
+    /// Returns an error if a failure has stopped the node, after stopping the server. Return it from
+    /// `main`, so that a supervisor restarts the process. [`stopped`](Self::stopped) has the reason.
+    ///
+    /// Also returns an error if the signal handlers cannot be installed. In that case `server` has
     /// not been polled and the node keeps running.
     ///
     /// # Examples

@@ -3,6 +3,7 @@
 mod actors;
 pub(super) mod context;
 pub(super) mod health;
+mod idle;
 mod limits;
 pub(super) mod mesh;
 mod nodes;

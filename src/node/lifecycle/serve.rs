@@ -45,7 +45,7 @@ pub(crate) async fn serve<S: Future, F: Future>(
             (_, served) = futures_util::future::join(stop(), &mut server) => Some(served),
             () = actix_rt::time::sleep(deadline / 2) => None,
             () = &mut second_signal => {
-                return Ok((None, shutdown.run(Duration::ZERO).await));
+                return Ok((None, shutdown.run(Duration::ZERO).await.into_result()?));
             }
         },
     };
@@ -54,7 +54,7 @@ pub(crate) async fn serve<S: Future, F: Future>(
         report = shutdown.run(left) => report,
         () = second_signal => shutdown.run(Duration::ZERO).await,
     };
-    Ok((served, report))
+    Ok((served, report.into_result()?))
 }
 
 /// The signals that ask a program to end.

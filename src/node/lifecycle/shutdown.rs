@@ -1,5 +1,6 @@
 //! Requests a graceful shutdown and waits for the result. The task in [`drain`](super::drain) does the work.
 
+use std::io;
 use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
@@ -10,8 +11,8 @@ use tokio::sync::watch;
 
 /// The result of [`Mesh::shutdown`](crate::Mesh::shutdown).
 ///
-/// All fields are `false` or zero if the node stopped for another reason before the shutdown
-/// completed.
+/// If the node stopped for another reason before the shutdown completed, [`fault`](Self::fault) is
+/// set and the other fields are `false` or zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownReport {
@@ -22,11 +23,37 @@ pub struct ShutdownReport {
     /// `true` if the store recorded the end of the node's lease. Otherwise the node's remaining
     /// jobs are requeued when the lease expires.
     pub retired: bool,
+    /// The failure that stopped the node, or `None` after a graceful shutdown.
+    pub fault: Option<StopReason>,
+}
+
+impl ShutdownReport {
+    /// Turns a [`fault`](Self::fault) into an error. Return it from `main`, so that the process fails
+    /// and its supervisor restarts it.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with the reason if a failure stopped the node. Jobs that were aborted at the
+    /// deadline are not a failure.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn run(mesh: meshwork::Mesh) -> std::io::Result<()> {
+    /// mesh.shutdown(mesh.drain_limit()).await.into_result()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn into_result(self) -> io::Result<Self> {
+        match &self.fault {
+            Some(reason) => Err(io::Error::other(format!("the node has stopped: {reason}"))),
+            None => Ok(self),
+        }
+    }
 }
 
 impl From<Report> for ShutdownReport {
     fn from(Report { finished, released, retired }: Report) -> Self {
-        Self { finished, released, retired }
+        Self { finished, released, retired, fault: None }
     }
 }
 
@@ -50,8 +77,8 @@ impl Shutdown {
     pub(crate) async fn run(&self, deadline: Duration) -> ShutdownReport {
         self.request(deadline);
         let Stopped { reason, shutdown } = self.wait().await;
-        match reason {
-            StopReason::ShutDown | StopReason::Drained => {}
+        match &reason {
+            StopReason::ShutDown | StopReason::Drained => return shutdown.unwrap_or_default(),
             StopReason::SystemEnded => tracing::error!(
                 runbook = "docs/RUNBOOK.md#no-shutdown",
                 "the actix System stopped before the node was shut down; running handlers were \
@@ -64,7 +91,7 @@ impl Shutdown {
                 "graceful shutdown did not complete because the node stopped for another reason",
             ),
         }
-        shutdown.unwrap_or_default()
+        ShutdownReport { fault: Some(reason), ..shutdown.unwrap_or_default() }
     }
 
     /// Requests a shutdown without waiting for it.

@@ -13,6 +13,7 @@ mod identity;
 #[cfg(target_os = "linux")]
 mod output;
 mod panics;
+mod replicas;
 #[cfg(target_os = "linux")]
 mod signals;
 #[cfg(target_os = "linux")]

@@ -1,0 +1,115 @@
+//! Decides when a worker has run everything that is due, so that it may exit.
+//!
+//! A job moves between the store and the node while the two are read one after the other. The node
+//! is therefore idle only after several quiet readings between which it started and finished nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::Owner;
+use crate::limits::LAPSE_PAUSE;
+use crate::store::Upcoming;
+
+/// The pause between two readings.
+pub const READING_PAUSE: Duration = Duration::from_millis(200);
+/// The number of consecutive quiet readings that make a node idle.
+const QUIET_READINGS: u32 = 3;
+
+/// One reading of the store and the node.
+#[derive(Clone, Debug, Default)]
+pub struct Reading {
+    /// The leases of other nodes, with their renewals.
+    pub leases: BTreeMap<Owner, u64>,
+    /// The jobs that wait in the store for this node.
+    pub upcoming: Upcoming,
+    /// Whether the store shows jobs as claimed by this node.
+    pub has_claims: bool,
+    /// A number that changes whenever the node starts or finishes a job.
+    pub activity: u64,
+}
+
+/// Judges the readings of one node.
+#[derive(Debug)]
+pub struct IdleWatch {
+    horizon: Duration,
+    /// The leases of the first reading that have neither been renewed nor ended. They may belong to
+    /// crashed workers, whose jobs nobody would recover if every later worker exited within a term.
+    doubted: Option<BTreeMap<Owner, u64>>,
+    activity: u64,
+    /// The number of quiet readings that are still needed.
+    missing: u32,
+}
+
+impl IdleWatch {
+    /// Creates a watch that also waits for the jobs that become due within `horizon`.
+    pub fn new(horizon: Duration) -> Self {
+        Self { horizon, doubted: None, activity: 0, missing: QUIET_READINGS }
+    }
+
+    /// Takes in a reading, and returns `true` if the node is idle.
+    pub fn observe(&mut self, reading: &Reading) -> bool {
+        let Reading { leases, upcoming, has_claims, activity } = reading;
+        let doubted = self.doubted.get_or_insert_with(|| leases.clone());
+        // The interrupted jobs of a lease are due only after a pause, which further readings bridge.
+        let has_lease_ended = doubted.keys().any(|owner| !leases.contains_key(owner));
+        doubted.retain(|owner, renewals| leases.get(owner).copied() == Some(*renewals));
+        let is_busy = std::mem::replace(&mut self.activity, *activity) != *activity
+            || *has_claims
+            || !doubted.is_empty()
+            || upcoming.highest.is_some()
+            || upcoming.due_in.is_some_and(|due_in| due_in <= self.horizon);
+        self.missing = if has_lease_ended {
+            QUIET_READINGS + LAPSE_PAUSE.div_duration_f64(READING_PAUSE) as u32
+        } else if is_busy {
+            self.missing.max(QUIET_READINGS)
+        } else {
+            self.missing.saturating_sub(1)
+        };
+        self.missing == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Generation;
+
+    /// Returns how often `then` has to follow `first` until the node is idle.
+    fn readings(first: &Reading, then: &Reading) -> Option<u32> {
+        let mut watch = IdleWatch::new(Duration::from_secs(5));
+        assert!(!watch.observe(first));
+        (1..100).find(|_| watch.observe(then))
+    }
+
+    #[test]
+    fn due_and_claimed_jobs_keep_a_node_busy() {
+        let quiet = Reading::default();
+        let waiting = |highest, due_in_s: Option<u64>| {
+            let due_in = due_in_s.map(Duration::from_secs);
+            Reading {
+                upcoming: Upcoming { highest, due_in, ..Upcoming::default() },
+                ..quiet.clone()
+            }
+        };
+        for (then, expected) in [
+            (waiting(None, Some(6)), Some(2)),
+            (waiting(None, Some(5)), None),
+            (waiting(Some(0), None), None),
+            (Reading { has_claims: true, ..quiet.clone() }, None),
+            (Reading { activity: 1, ..quiet.clone() }, Some(4)),
+        ] {
+            assert_eq!(readings(&quiet, &then), expected, "{then:?}");
+        }
+    }
+
+    #[test]
+    fn another_lease_has_to_be_renewed_or_to_end() {
+        let lease = |renewals: u64| {
+            let owner = Owner { node: "a".parse().unwrap(), generation: Generation(1) };
+            Reading { leases: [(owner, renewals)].into(), ..Reading::default() }
+        };
+        assert_eq!(readings(&lease(4), &lease(4)), None);
+        assert_eq!(readings(&lease(4), &lease(5)), Some(3));
+        assert_eq!(readings(&lease(4), &Reading::default()), Some(9));
+    }
+}

@@ -1,0 +1,74 @@
+//! The methods of [`Mesh`] that wait until no job is due, by driving an [`IdleWatch`].
+
+use std::time::Duration;
+
+use meshwork_protocol::id::Owner;
+use meshwork_protocol::jobs::idle::{IdleWatch, READING_PAUSE, Reading};
+use meshwork_protocol::store::{ClaimsOf, Leases, NextDue, StoreError};
+
+use crate::node::handle::mesh::Mesh;
+
+impl Mesh {
+    /// Waits until this node runs no job and none is due for it, or until it has stopped.
+    ///
+    /// Use this in a worker that cron or CI starts. Jobs that running jobs enqueue are awaited too.
+    /// Jobs that are due later stay in the store, including retries and sleeping flows; see
+    /// [`idle_for`](Self::idle_for). So do the jobs of paused queues and of other handlers.
+    ///
+    /// This also waits until each other node has renewed or lost its lease, so that it recovers the
+    /// jobs of a worker that has crashed. It keeps waiting through an outage of the store.
+    ///
+    /// The node keeps running afterwards. This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn run(mesh: meshwork::Mesh) -> std::io::Result<()> {
+    /// mesh.idle().await;
+    /// mesh.shutdown(mesh.drain_limit()).await.into_result()?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "burst")]
+    pub async fn idle(&self) {
+        self.idle_for(Duration::ZERO).await;
+    }
+
+    /// Waits like [`idle`](Self::idle), until no job becomes due within `horizon` either.
+    ///
+    /// This covers retries, sleeping flows, timers and jobs that wait for a mesh-wide rate limit, but
+    /// not the future ticks of schedules. It never returns while a timer repeats within `horizon`.
+    pub async fn idle_for(&self, horizon: Duration) {
+        let idle = async {
+            #[cfg(feature = "periodic")]
+            self.sweep_schedules(None).await;
+            let mut watch = IdleWatch::new(horizon);
+            // The lease keeper reports a store that fails.
+            while self.load().running > 0
+                || !self.read_work().await.is_ok_and(|reading| watch.observe(&reading))
+            {
+                actix_rt::time::sleep(READING_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = idle => {}
+            _ = self.stopped() => {}
+        }
+    }
+
+    /// Reads in the order in which a job moves: from another lease to the queue, and on to this node.
+    async fn read_work(&self) -> Result<Reading, StoreError> {
+        let (store, me) = (self.store(), self.id());
+        let leases = store.call(Leases).await?;
+        let upcoming = store.call(NextDue { node: me.clone() }).await?;
+        let owner = Owner { node: me.clone(), generation: self.generation() };
+        let held = store.call(ClaimsOf { owner }).await?;
+        let counters = self.metrics();
+        let others = leases.into_iter().filter(|row| !row.reaped && row.owner.node != *me);
+        Ok(Reading {
+            leases: others.map(|row| (row.owner, row.renewals)).collect(),
+            upcoming,
+            has_claims: !held.unstarted.is_empty() || !held.running.is_empty(),
+            activity: counters.jobs_started + counters.jobs_succeeded + counters.jobs_failed,
+        })
+    }
+}
