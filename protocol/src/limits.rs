@@ -568,10 +568,25 @@ pub const LOOKUP_JOBS_MAX: usize = 512;
 /// [`AWAITS_MAX`] awaited jobs, each is polled every 32 s.
 pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
+/// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
+pub const WATCH_AGAIN: Duration = Duration::from_secs(20);
+
+/// A node keeps a watch for one to two of these terms. It exceeds [`WATCH_AGAIN`].
+pub const WATCH_TERM: Duration = Duration::from_secs(30);
+
+/// The number of watched jobs that ends a term early, which bounds them to a few megabytes.
+pub const WATCHES_MAX: usize = 1 << 14;
+
+/// The maximum number of processes that watch one job in a term. Further ones find it by polling.
+pub const WATCHERS_MAX: usize = 16;
+
+/// How long a node puts off a watch while its awaited jobs finish locally. A short job is done by then.
+pub const WATCH_DELAY: Duration = Duration::from_millis(10);
+
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
-/// The shortest interval between the polls of a client, which receives no hints. It bounds them at 40
+/// The shortest interval between the polls of a client. It bounds them at 40
 /// per second, apart from the first lookups of each job.
 pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 

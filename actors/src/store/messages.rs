@@ -20,6 +20,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
@@ -174,6 +175,8 @@ store_handle! {
     claims_of: ClaimsOf,
     readopt: Readopt,
     lookup: Lookup,
+    send_hints: SendHints,
+    swap_parcels: SwapParcels,
     cancel: Cancel,
     count: CountJobs,
     read_census: ReadCensus,

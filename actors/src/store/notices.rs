@@ -15,13 +15,13 @@ const NOTICES_MAX: usize = 1_024;
 
 /// The notices of a store for its node. The store listens for them until this is dropped.
 #[derive(Debug)]
-pub struct Notices(mpsc::Receiver<Notice>, Mailroom);
+pub struct Notices(mpsc::Receiver<Notice>, Mailroom, Option<mpsc::Sender<Notice>>);
 
 impl Notices {
     /// Also returns the end that the store writes to.
     pub fn new() -> (mpsc::Sender<Notice>, Self) {
         let (sender, receiver) = mpsc::channel(NOTICES_MAX);
-        (sender, Self(receiver, Mailroom::default()))
+        (sender, Self(receiver, Mailroom::default(), None))
     }
 
     /// Returns the place to which notices of mail are diverted.
@@ -29,10 +29,25 @@ impl Notices {
         self.1.clone()
     }
 
+    /// Diverts the hints of other processes to the returned queue, with a copy of each [`Notice::Listening`].
+    pub fn divert_hints(&mut self) -> mpsc::Receiver<Notice> {
+        let (sender, hints) = mpsc::channel(NOTICES_MAX);
+        self.2 = Some(sender);
+        hints
+    }
+
     /// Returns the next notice that no waiting flow takes, or `None` when the store is closed.
     pub async fn next(&mut self) -> Option<Notice> {
         loop {
             let notice = self.0.recv().await?;
+            match (&self.2, &notice) {
+                (Some(relay), Notice::Hint(..)) => {
+                    let _ = relay.try_send(notice);
+                    continue;
+                }
+                (Some(relay), Notice::Listening(_)) => drop(relay.send(notice.clone()).await),
+                _ => {}
+            }
             let Notice::Mail { job, source } = notice else { return Some(notice) };
             let Some(flow) = self.1.0.get(&job) else { return Some(notice) };
             // A flow that misses a hint finds its mail when it is suspended.

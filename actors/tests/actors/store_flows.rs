@@ -77,7 +77,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         DROP TABLE meshwork_timers; DROP INDEX ended; ALTER TABLE job_states DROP is_message;
         CREATE INDEX ended ON job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
         DROP INDEX meshwork_live_nodes; DROP INDEX meshwork_departed_nodes; DROP INDEX meshwork_announcers;
-        PRAGMA user_version = 8";
+        DROP TABLE meshwork_parcels; PRAGMA user_version = 8";
     Connection::open(path).unwrap().execute_batch(&format!("{revert}; {changes}")).unwrap();
     open(path)
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::hint::Hint;
 use crate::id::{JobId, NodeId, Tenant};
 use crate::time::micros;
 use crate::wire::datagram::Body;
@@ -64,6 +65,8 @@ pub enum Notice {
     /// Whether announcements reach this node. They do not behind a connection pooler, or while the
     /// connection is down.
     Listening(bool),
+    /// Another process has sent a hint through the store.
+    Hint(NodeId, Hint),
     /// A process that is no node has stored a due message for this actor, with this node as its affinity.
     Message {
         /// The actor's tenant.

@@ -10,22 +10,30 @@
 //! such a job has rarely finished, and often finishes here. It is put off for longer while the awaited jobs
 //! do finish here.
 //!
+//! A client, and a node with unlinked peers, also *watches* its jobs to get those hints through the store.
+//!
 //! Invariant: each caller gets exactly one response, and no caller is starved, however many are
 //! waiting.
 
 mod early;
 mod lookups;
 mod pace;
+mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use early::EarlyLookups;
 use lookups::LookupQueue;
 use pace::Pace;
+use watches::{OwnWatches, Watchers};
 
+use crate::hint::Hint;
 use crate::id::{JobId, NodeId};
 use crate::job::Recorded;
-use crate::limits::{AWAITS_MAX, FINISHED_IDS_MAX, OUTCOME_POLL, RECENT_OUTCOMES_MAX, TELL_AFTER};
+use crate::limits::{
+    AWAITS_MAX, EARLY_LOOKUP_TICK, FINISHED_IDS_MAX, OUTCOME_POLL, RECENT_OUTCOMES_MAX, TELL_AFTER,
+    WATCH_TERM,
+};
 use crate::machine::Machine;
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
@@ -75,6 +83,8 @@ pub enum Input {
     Cancelled(Cancelled),
     /// Another node says that these jobs have ended there.
     EndedElsewhere(Vec<JobId>),
+    /// Another process awaits these jobs.
+    Watched(NodeId, Vec<JobId>),
     /// The answer to [`Effect::LookUp`].
     LookedUp {
         /// As asked.
@@ -111,6 +121,8 @@ pub enum Effect {
         /// The node.
         node: NodeId,
     },
+    /// Send a hint through the store, to one process or to all nodes.
+    Relay(Option<NodeId>, Hint),
     /// Find the callers that have given up; [`Input::Abandoned`] is the answer, and is due at once.
     FindAbandoned,
 }
@@ -140,6 +152,11 @@ pub struct Outcomes {
     to_look_up: LookupQueue,
     early: EarlyLookups,
     has_hints: bool,
+    /// Until when a client relies on its watches, because one was answered.
+    hinted_until: Instant,
+    /// `None` unless this process watches its jobs.
+    watches: Option<OwnWatches>,
+    watchers: Watchers,
     /// Whether the last caller got its answer without a lookup.
     ends_here: bool,
     /// The latest jobs that may have ended before anybody waited for them.
@@ -165,7 +182,7 @@ impl Outcomes {
         Self { node, ..Self::without_jobs() }
     }
 
-    /// The outcomes in a process that is no member. It receives no hints, and so polls sooner.
+    /// The outcomes in a process that is no member. It receives no datagrams, and so polls sooner.
     pub fn without_hints(me: NodeId, now: Instant) -> Self {
         Self { has_hints: false, ..Self::new(me, now) }
     }
@@ -182,6 +199,9 @@ impl Outcomes {
             to_look_up: LookupQueue::default(),
             early: EarlyLookups::default(),
             has_hints: true,
+            hinted_until: Instant::ZERO,
+            watches: None,
+            watchers: Watchers::default(),
             ends_here: false,
             unawaited: VecDeque::new(),
             looking: false,
@@ -189,6 +209,44 @@ impl Outcomes {
             to_tell: BTreeMap::new(),
             tell_at: None,
             effects: VecDeque::new(),
+        }
+    }
+
+    /// Sets whether awaited jobs are watched through the store.
+    pub fn set_watching(&mut self, is_watching: bool) {
+        if is_watching != self.watches.is_some() {
+            self.watches = is_watching.then(OwnWatches::default);
+        }
+    }
+
+    fn watch(&mut self, now: Instant, job: JobId, may_end_here: bool) {
+        if let Some(watches) = &mut self.watches {
+            watches.add(now, job, may_end_here);
+        }
+        self.send_watches(now);
+    }
+
+    fn send_watches(&mut self, now: Instant) {
+        let Some(watches) = &mut self.watches else { return };
+        for jobs in watches.take(now, &self.waiting).chunks(FINISHED_IDS_MAX) {
+            self.effects.push_back(Effect::Relay(None, Hint::Watch(jobs.to_vec())));
+        }
+    }
+
+    /// A short job can finish before its watch arrives. One that did not succeed may also run again.
+    fn watched(&mut self, now: Instant, watcher: NodeId, mut jobs: Vec<JobId>) {
+        for job in jobs.iter().filter(|job| !self.recent.contains_key(job)) {
+            self.watchers.add(now, *job, &watcher);
+        }
+        jobs.retain(|job| self.recent.contains_key(job) || self.unawaited.contains(job));
+        if !jobs.is_empty() {
+            self.effects.push_back(Effect::Relay(Some(watcher), Hint::Finished(jobs)));
+        }
+    }
+
+    fn notify_watchers(&mut self, job: JobId) {
+        for watcher in self.watchers.take(job) {
+            self.effects.push_back(Effect::Relay(Some(watcher), Hint::Finished(vec![job])));
         }
     }
 
@@ -205,6 +263,7 @@ impl Outcomes {
             }
             self.waiting.entry(job).or_default().push(waiter);
             self.waiting_count += 1;
+            self.watch(now, job, is_new && self.ends_here);
             if self.looking {
                 self.late.insert(waiter);
             }
@@ -220,7 +279,9 @@ impl Outcomes {
     }
 
     fn wait_for_own(&mut self, now: Instant, waiter: WaiterId, job: JobId, handler: &'static str) {
-        let is_known = self.recent.contains_key(&job) || self.waiting.contains_key(&job);
+        let is_known = self.recent.contains_key(&job)
+            || self.waiting.contains_key(&job)
+            || self.unawaited.contains(&job);
         if is_known || self.node.is_none() || self.waiting_count >= AWAITS_MAX {
             return self.wait(now, waiter, job, false);
         }
@@ -228,7 +289,12 @@ impl Outcomes {
         self.waiting_count += 1;
         self.late.extend(self.looking.then_some(waiter));
         self.to_look_up.add_turn(job);
-        self.pace.add(now, job, handler);
+        self.watch(now, job, false);
+        if now < self.hinted_until {
+            self.early.add(now + EARLY_LOOKUP_TICK, job);
+        } else {
+            self.pace.add(now, job, handler);
+        }
     }
 
     fn abandoned(&mut self, gave_up: &HashSet<WaiterId>) {
@@ -245,6 +311,7 @@ impl Outcomes {
     }
 
     fn ended(&mut self, now: Instant, job: JobId, origin: NodeId, recorded: Recorded) {
+        self.notify_watchers(job);
         if self.node.as_ref().is_some_and(|node| node.me != origin) {
             self.to_tell.entry(origin).or_default().push(job);
             if self.tell_at.is_none() {
@@ -275,6 +342,7 @@ impl Outcomes {
 
     /// The nodes that run what was cancelled would hear of it at their next renewal; told, they renew now.
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
+        ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
         let nodes: BTreeSet<NodeId> = running.into_iter().map(|(_, node)| node).collect();
         let tell = nodes.into_iter().map(|node| Effect::TellCancelled { node });
@@ -369,7 +437,11 @@ impl Machine for Outcomes {
             Input::Abandoned(gave_up) => self.abandoned(&gave_up),
             Input::Ended { job, origin, recorded } => self.ended(now, job, origin, recorded),
             Input::Cancelled(cancelled) => self.cancelled(cancelled),
-            Input::EndedElsewhere(jobs) => self.may_have_ended(jobs),
+            Input::EndedElsewhere(jobs) => {
+                self.hinted_until = now + WATCH_TERM;
+                self.may_have_ended(jobs);
+            }
+            Input::Watched(watcher, jobs) => self.watched(now, watcher, jobs),
             Input::LookedUp { asked, answer } => {
                 let paced = self.pace.among(&asked);
                 self.looked_up(asked, answer);
@@ -386,6 +458,8 @@ impl Machine for Outcomes {
         if self.tell_at.is_some_and(|at| at <= now) {
             self.tell_origins(now);
         }
+        self.send_watches(now);
+        self.watchers.expire(now);
         while let Some(job) = self.pace.pop(now) {
             self.to_look_up.mention(job);
         }
@@ -405,7 +479,8 @@ impl Machine for Outcomes {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let poll = self.node.as_ref().map(|node| node.next_poll);
-        let early = self.early.next_deadline();
+        let watches = self.watches.as_ref().and_then(OwnWatches::next_deadline);
+        let early = self.early.next_deadline().into_iter().chain(watches);
         poll.into_iter().chain(self.tell_at).chain(early).chain(self.pace.next_deadline()).min()
     }
 }

@@ -195,7 +195,7 @@ impl Poller {
             }
             Notice::Listening(is_listening) => self.is_unannounced = !is_listening,
             Notice::Message { .. } => self.reported(now, Nudge::now(i16::MIN)),
-            Notice::Mail { .. } => {}
+            Notice::Mail { .. } | Notice::Hint(..) => {}
         }
     }
 

@@ -188,6 +188,18 @@ pub const CHILD_ERRORS_CHARS: usize = 32_768;
 /// The characters of its error that each child keeps, however many children there are.
 pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 
+/// The size at which a batch of parcels is full. It delays other requests no more than one large job.
+pub const SWAP_BYTES: usize = 1 << 20;
+
+/// What a parcel counts for besides its payload, so that a batch has at most 1,024.
+pub const STORED_PARCEL_OVERHEAD: usize = 1 << 10;
+
+/// The age at which a sender takes its parcel back. A live receiver has polled at least twice by then.
+pub const PARCEL_RETURN_MS: u64 = 3_000;
+
+/// The age at which any node deletes a parcel, because both its sender and its receiver are gone.
+pub const PARCEL_KEPT_MS: u64 = 60_000;
+
 /// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
 pub const MAIL_NOTICES_MAX: usize = 256;
 

@@ -34,6 +34,7 @@ pub mod nodes;
 pub mod operator;
 pub mod prerequisites;
 pub mod queues;
+pub mod relay;
 pub mod replay;
 pub mod requests;
 pub mod resume;

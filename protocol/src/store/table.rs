@@ -26,6 +26,7 @@ mod prerequisites;
 mod progress;
 mod queues;
 mod reads;
+mod relay;
 mod replay;
 mod roster;
 mod row;
@@ -110,6 +111,8 @@ pub struct JobTable {
     departed: BTreeMap<NodeId, (u64, LeaseEnd)>,
     schedules: schedule_rows::ScheduleTable,
     states: BTreeMap<super::turns::StateKey, super::turns::State>,
+    /// Each parcel with the time at which it was stored, by sender and number.
+    parcels: BTreeMap<(NodeId, i64), (u64, super::relay::StoredParcel)>,
     /// Counts starts.
     starts: u64,
     /// Since when queues are paused, by the time of day.

@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) is_limited: bool,
     /// Set if the store serves a node.
     pub(super) listener: Option<Listener>,
+    /// Set if the store serves a client.
+    pub(super) client: Option<Listener>,
     /// The stamp of the next registration. It stays the same until one is confirmed, so that an
     /// unconfirmed one is not mistaken for another process's.
     pub(super) registration: i64,
@@ -61,6 +63,7 @@ impl Database {
             memory: None,
             doubts: Vec::new(),
             listener: None,
+            client: None,
             registration: last_stamp,
             disk_full_at: None,
             last_stamp,

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::time::Duration;
 
+use actix_rt::time::Instant;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use meshwork_protocol::store::StoreError;
@@ -72,6 +73,8 @@ pub(super) struct Link {
     /// Whether the current attempt has sent a statement that commits.
     pub(super) has_sent_commit: Cell<bool>,
     pub(super) is_in_transaction: Cell<bool>,
+    /// Until when a client needs the notifications of this connection, if it listens.
+    pub(super) listens_until: Cell<Option<Instant>>,
     /// The start of a transaction, which is sent together with its first statements.
     begin: Cell<Option<String>>,
     prepared: RefCell<HashMap<&'static str, Statement>>,
@@ -91,6 +94,7 @@ impl Link {
             needs_begin: false,
             has_sent_commit: Cell::new(false),
             is_in_transaction: Cell::new(false),
+            listens_until: Cell::new(None),
             begin: Cell::new(None),
             prepared: RefCell::default(),
         };
@@ -247,7 +251,8 @@ impl Link {
         match message {
             AsyncMessage::Notice(notice) => notice.routine() != Some("SyncRepWaitForLSN"),
             AsyncMessage::Notification(notification) => {
-                if let Some(listener) = &mut self.database.state().listener {
+                let state = &mut *self.database.state();
+                if let Some(listener) = state.listener.as_mut().or(state.client.as_mut()) {
                     listener.forward(notification.payload());
                 }
                 true

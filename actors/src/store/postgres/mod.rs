@@ -40,6 +40,7 @@ mod options;
 mod orphans;
 mod posts;
 mod reads;
+mod relay;
 mod repair;
 mod replay;
 mod requests;
@@ -88,6 +89,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
 use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
@@ -162,6 +164,13 @@ impl PostgresStore {
     pub fn notices(&self, node: &NodeId) -> Notices {
         let (sender, notices) = Notices::new();
         self.database.state().listener = Some(Listener::new(node.clone(), sender));
+        notices
+    }
+
+    /// Makes this the store of the client `name`, and returns the hints that answer its watches.
+    pub fn client_notices(&self, name: &NodeId) -> Notices {
+        let (sender, notices) = Notices::new();
+        self.database.state().client = Some(Listener::new(name.clone(), sender));
         notices
     }
 }
@@ -318,6 +327,9 @@ tasks! {
     Jobs, Write: ListNodes, ListCrashed;
     Actors, Write: OpenTurns, CloseTurns;
     Leases, Lease: Renew;
+    // A client listens on the connection that has sent its watches.
+    Leases, Write: SendHints;
+    Jobs, Write: SwapParcels;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune, ReadBursts;

@@ -5,16 +5,17 @@
 use std::time::Duration;
 
 use actix_rt::time::Instant;
+use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::jobs::nudge::{Notice, Nudge};
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::store::mailbox::Source;
 use tokio::sync::mpsc;
 
-/// The affinity of jobs that belong to no node.
-const NOBODY: &str = "sql";
+/// The affinity of jobs that belong to no node, and the receiver of hints for all nodes.
+pub(super) const NOBODY: &str = "sql";
 
-/// The node that a store serves.
+/// The node or client that a store serves.
 pub(super) struct Listener {
     node: NodeId,
     notices: mpsc::Sender<Notice>,
@@ -52,11 +53,16 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
 }
 
 /// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, `OWNER mail JOB SOURCE`,
-/// or `AFFINITY message TENANT ADDRESS`.
+/// `RECEIVER hint SENDER HINT`, or `AFFINITY message TENANT ADDRESS`.
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
     if let Some(text) = rest.strip_prefix("mail ") {
         return mail(text).filter(|_| affinity == me.as_str());
+    }
+    if let Some(text) = rest.strip_prefix("hint ") {
+        let (from, hint) =
+            text.split_once(' ').filter(|_| [me.as_str(), NOBODY].contains(&affinity))?;
+        return Some(Notice::Hint(NodeId::new(from).ok()?, Hint::parse(hint)?));
     }
     if let Some(actor) = rest.strip_prefix("message ") {
         let (tenant, address) = actor.split_once(' ').filter(|_| affinity == me.as_str())?;

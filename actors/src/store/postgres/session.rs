@@ -163,9 +163,15 @@ impl Session {
             && self.database.state().listener.is_some();
         loop {
             if let Some(link) = &mut self.link {
-                match link.connection.messages.recv().await {
-                    Some(message) => drop(link.receive(&message)),
-                    None => self.disconnect(self.database.failed("the connection was closed")),
+                let received = match link.listens_until.get() {
+                    Some(until) => timeout_at(until, link.connection.messages.recv()).await,
+                    None => Ok(link.connection.messages.recv().await),
+                };
+                match received {
+                    Ok(Some(message)) => drop(link.receive(&message)),
+                    Ok(None) => self.disconnect(self.database.failed("the connection was closed")),
+                    // Each notification wakes every listening session, so an idle client ends its own.
+                    Err(_) => self.link = None,
                 }
             } else if stays_open {
                 if let Some((_, until)) = self.outage {

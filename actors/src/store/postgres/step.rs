@@ -65,6 +65,7 @@ typed! {
     String: TEXT, TEXT_ARRAY;
     Cow<'_, str>: TEXT, TEXT_ARRAY;
     Uuid: UUID, UUID_ARRAY;
+    &[u8]: BYTEA, BYTEA_ARRAY;
 }
 
 impl<T: Typed> Typed for Option<T> {

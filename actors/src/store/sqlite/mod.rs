@@ -49,6 +49,7 @@ mod plans;
 mod prerequisites;
 mod queues;
 mod reads;
+mod relay;
 mod remembered;
 mod replay;
 mod roster;

@@ -140,3 +140,12 @@ INSERT INTO meshwork_holds (flow, tenant, serial_key)
 SELECT j.id, s.tenant, s.serial_key FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq
 WHERE s.seq IN (SELECT job FROM meshwork_mail WHERE source NOT GLOB 'signal *') AND s.serial_key IS NOT NULL
     AND (s.finished_ms IS NULL AND s.due_by < 2 OR j.id IN (SELECT flow FROM meshwork_undo_waits));
+
+-- The traffic between nodes that cannot reach each other.
+CREATE TABLE meshwork_parcels (
+    sender TEXT NOT NULL,
+    nth INTEGER NOT NULL,
+    receiver TEXT NOT NULL,
+    at_ms INTEGER NOT NULL,
+    payload BLOB NOT NULL
+) STRICT;

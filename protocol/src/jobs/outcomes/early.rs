@@ -1,4 +1,4 @@
-//! Schedules the first lookups of new jobs, and of all jobs in a process that receives no hints.
+//! Schedules the first lookups of new jobs, and of all jobs in a client.
 //!
 //! Most awaited jobs are short, so a job is looked up after 25 ms, and then at doubling intervals
 //! until the regular poll is as frequent. All times are multiples of 25 ms, so that jobs share their

@@ -1,4 +1,4 @@
-//! Times the first lookups of the jobs that a client has just enqueued.
+//! Times the first lookups of the jobs that a client has just enqueued, while it receives no hints.
 //!
 //! Each handler has a delay for its first lookup. The delay shrinks a little if that lookup finds the
 //! outcome and grows by more if it does not, so it settles where about four of five succeed. A few more

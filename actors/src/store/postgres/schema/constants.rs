@@ -41,6 +41,12 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         // A whole value: a due job that was set aside because its limit key had no room.
         "PARKED" => &9,
 
+        // The parcels between unlinked nodes.
+        "PARCEL_KEPT_MS" => &limits::PARCEL_KEPT_MS,
+        "PARCEL_RETURN_MS" => &limits::PARCEL_RETURN_MS,
+        "STORED_PARCEL_OVERHEAD" => &limits::STORED_PARCEL_OVERHEAD,
+        "SWAP_BYTES" => &limits::SWAP_BYTES,
+
         // `cause`, which distinguishes the outcomes of one state.
         "INTERRUPTED" => &1,
         "EXPIRED" => &2,

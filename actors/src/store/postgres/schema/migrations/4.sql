@@ -28,6 +28,16 @@ CREATE TABLE meshwork.undoers (
 );
 CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
 
+-- The traffic between nodes that cannot reach each other.
+CREATE TABLE meshwork.parcels (
+    sender text COLLATE "C" NOT NULL,
+    nth bigint NOT NULL,
+    receiver text COLLATE "C" NOT NULL,
+    at_ms bigint NOT NULL,
+    payload bytea NOT NULL,
+    PRIMARY KEY (sender, nth)
+);
+
 -- The jobs with the origin of actors' timers, and the times at which they were first due.
 CREATE TABLE meshwork.timers (
     job uuid NOT NULL,

@@ -1,0 +1,58 @@
+//! Stores and takes parcels. SQLite has no notifications, so hints are dropped.
+
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::store::limits::{PARCEL_KEPT_MS, PARCEL_RETURN_MS};
+use meshwork_protocol::store::relay::{SendHints, StoredParcel, SwapParcels, batch_len};
+use rusqlite::Row;
+
+use super::columns::{name, number};
+use super::database::Tx;
+use super::operation::{Operation, Precedence, Reply};
+
+const EXPIRE: &str = "DELETE FROM meshwork_parcels WHERE abs(?1 - at_ms) >= ?2";
+const POST: &str = "INSERT INTO meshwork_parcels VALUES (?1, ?2, ?3, ?4, ?5)";
+const FIND: &str = "
+    SELECT rowid, length(payload) FROM meshwork_parcels
+    WHERE receiver = ?1 OR sender = ?1 AND abs(?2 - at_ms) >= ?3 ORDER BY sender, nth";
+const TAKE: &str =
+    "DELETE FROM meshwork_parcels WHERE rowid = ?1 RETURNING sender, receiver, payload";
+
+fn parcel(row: &Row<'_>) -> rusqlite::Result<StoredParcel> {
+    let (from, to) = (name(row, 0, NodeId::new)?, name(row, 1, NodeId::new)?);
+    Ok(StoredParcel { from, to, payload: row.get(2)? })
+}
+
+impl Operation for SendHints {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, _: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        Ok(Ok(false))
+    }
+}
+
+impl Operation for SwapParcels {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        1 + self.outgoing.iter().map(|it| 1 + it.1.len() / 1_024).sum::<usize>()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (me, now_ms) = (self.node.as_str(), number(tx.now.steady_ms));
+        let prepare = |sql| tx.connection.prepare_cached(sql);
+        prepare(EXPIRE)?.execute([now_ms, number(PARCEL_KEPT_MS)])?;
+        for (nth, (to, payload)) in (self.first..).zip(&self.outgoing) {
+            prepare(POST)?.execute((me, nth, to.as_str(), now_ms, payload))?;
+        }
+        let found: Vec<(i64, u32)> = prepare(FIND)?
+            .query_map((me, now_ms, number(PARCEL_RETURN_MS)), |row| {
+                Ok((row.get(0)?, row.get(1)?))
+            })?
+            .collect::<rusqlite::Result<_>>()?;
+        let mut parcels = Vec::new();
+        for (rowid, _) in &found[..batch_len(found.iter().map(|it| it.1 as usize))] {
+            parcels.push(prepare(TAKE)?.query_row([*rowid], parcel)?);
+        }
+        Ok(Ok(parcels))
+    }
+}

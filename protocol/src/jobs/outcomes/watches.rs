@@ -1,0 +1,139 @@
+//! Watches, by which a process learns of outcomes on nodes that cannot send it a datagram.
+//!
+//! The waiting process names its jobs to all nodes, because any of them may finish a job. Nothing is
+//! stored, and a job that nobody awaits causes no notification.
+
+use std::collections::HashMap;
+use std::mem::take;
+
+use crate::id::{JobId, NodeId};
+use crate::limits::{
+    LOOKUP_TURNS_MAX, WATCH_AGAIN, WATCH_DELAY, WATCH_TERM, WATCHERS_MAX, WATCHES_MAX,
+};
+use crate::time::Instant;
+
+/// The watches that this process has to send.
+#[derive(Debug, Default)]
+pub(super) struct OwnWatches {
+    jobs: Vec<JobId>,
+    due_at: Option<Instant>,
+    repeat_at: Instant,
+}
+
+impl OwnWatches {
+    pub(super) fn add(&mut self, now: Instant, job: JobId, may_end_here: bool) {
+        let at = if may_end_here { now + WATCH_DELAY } else { now };
+        self.due_at = Some(self.due_at.map_or(at, |due_at| due_at.min(at)));
+        self.jobs.push(job);
+    }
+
+    /// Returns the awaited jobs to watch now. Of too many, the newest are chosen.
+    pub(super) fn take<T>(&mut self, now: Instant, awaited: &HashMap<JobId, T>) -> Vec<JobId> {
+        if self.repeat_at <= now {
+            (self.repeat_at, self.due_at) = (now + WATCH_AGAIN, Some(now));
+            self.jobs = awaited.keys().copied().collect();
+        }
+        if self.due_at.take_if(|at| *at <= now).is_none() {
+            return Vec::new();
+        }
+        let mut jobs = take(&mut self.jobs);
+        jobs.retain(|job| awaited.contains_key(job));
+        jobs.sort_unstable();
+        jobs.split_off(jobs.len().saturating_sub(LOOKUP_TURNS_MAX))
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.due_at
+    }
+}
+
+/// The watches that this node has received, in the current term and the previous one.
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    current: HashMap<JobId, Vec<NodeId>>,
+    previous: HashMap<JobId, Vec<NodeId>>,
+    term_ends: Instant,
+}
+
+impl Watchers {
+    pub(super) fn add(&mut self, now: Instant, job: JobId, watcher: &NodeId) {
+        self.expire(now);
+        let watchers = self.current.entry(job).or_default();
+        if watchers.len() < WATCHERS_MAX && !watchers.contains(watcher) {
+            watchers.push(watcher.clone());
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        if self.term_ends <= now || self.current.len() >= WATCHES_MAX {
+            (self.previous, self.term_ends) = (take(&mut self.current), now + WATCH_TERM);
+        }
+    }
+
+    /// Removes and returns the watchers of `job`.
+    pub(super) fn take(&mut self, job: JobId) -> Vec<NodeId> {
+        let terms = [&mut self.current, &mut self.previous].into_iter().filter(|it| !it.is_empty());
+        let mut watchers: Vec<NodeId> = terms.filter_map(|it| it.remove(&job)).flatten().collect();
+        watchers.sort_unstable();
+        watchers.dedup();
+        watchers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Effect, Input, Outcomes, WaiterId};
+    use crate::hint::Hint;
+    use crate::job::Recorded;
+    use crate::jobs::deque::fixtures::{at_ms, node, spec};
+    use crate::machine::Machine;
+
+    fn hints(it: &mut Outcomes) -> Vec<Effect> {
+        std::iter::from_fn(|| it.poll_effect())
+            .filter(|it| matches!(it, Effect::Relay(..)))
+            .collect()
+    }
+
+    #[test]
+    fn watcher_is_notified_once_whether_its_watch_or_the_outcome_comes_first() {
+        let job = spec(1).id;
+        for recorded in [Recorded::Succeeded("1".into()), Recorded::Cancelled] {
+            let ended = Input::Ended { job, origin: node("other"), recorded };
+            let watched = Input::Watched(node("b"), vec![job]);
+            for [first, second] in [[ended.clone(), watched.clone()], [watched, ended]] {
+                let mut it = Outcomes::new(node("a"), at_ms(0));
+                it.handle(at_ms(0), first);
+                assert_eq!(hints(&mut it), []);
+                it.handle(at_ms(1), second);
+                assert_eq!(
+                    hints(&mut it),
+                    [Effect::Relay(Some(node("b")), Hint::Finished(vec![job]))]
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn awaited_jobs_are_watched_repeatedly_but_only_beside_unlinked_nodes() {
+        let (mut it, job) = (Outcomes::new(node("a"), at_ms(0)), spec(1).id);
+        it.handle(at_ms(0), Input::AwaitNew { waiter: WaiterId(1), job });
+        let is_watched = |s: &u64| {
+            it.set_watching((5..50).contains(s));
+            it.handle_timeout(at_ms(s * 1_000));
+            hints(&mut it) == [Effect::Relay(None, Hint::Watch(vec![job]))]
+        };
+        assert_eq!((0..90).filter(is_watched).collect::<Vec<_>>(), [5, 25, 45]);
+    }
+
+    #[test]
+    fn client_that_receives_hints_does_not_poll_for_a_short_job() {
+        let (mut it, job) = (Outcomes::without_hints(node("client"), at_ms(0)), spec(1).id);
+        it.set_watching(true);
+        it.handle(at_ms(0), Input::EndedElsewhere(vec![spec(2).id]));
+        it.handle(at_ms(24), Input::AwaitOwn { waiter: WaiterId(1), job, handler: "h" });
+        assert_eq!(it.poll_effect(), Some(Effect::Relay(None, Hint::Watch(vec![job]))));
+        assert_eq!((it.poll_effect(), it.poll_timeout()), (None, Some(at_ms(50))));
+        it.handle(at_ms(27), Input::EndedElsewhere(vec![job]));
+        assert_eq!(it.poll_effect(), Some(Effect::LookUp { jobs: vec![job] }));
+    }
+}

@@ -1,0 +1,89 @@
+//! Merges and paces the hints of one process.
+//!
+//! Each transaction that notifies takes a server-wide lock and wakes every listening session. A process
+//! therefore has one in flight, and the more hints it has, the fewer transactions it sends.
+
+use std::time::Duration;
+
+use super::limits::{BATCH_COST_MAX, BURST, HINT_COST, HINTS_MAX};
+use crate::hint::Hint;
+use crate::id::NodeId;
+use crate::jobs::nudge::Nudge;
+use crate::limits::FINISHED_IDS_MAX;
+use crate::store::relay::SendHints;
+use crate::time::Instant;
+
+/// The hints that wait to be sent.
+#[derive(Debug)]
+pub struct Notifier {
+    me: NodeId,
+    hints: Vec<(Option<NodeId>, Hint)>,
+    cost: Duration,
+    /// The time at which the earlier transactions are paid for.
+    paid_at: Instant,
+    is_sending: bool,
+}
+
+impl Notifier {
+    /// Creates the notifier of the node or client `me`.
+    pub fn new(me: NodeId) -> Self {
+        Self {
+            me,
+            hints: Vec::new(),
+            cost: Duration::ZERO,
+            paid_at: Instant::ZERO,
+            is_sending: false,
+        }
+    }
+
+    /// Queues a hint for one process, or for all nodes. It is dropped if the queue is full.
+    pub fn push(&mut self, to: Option<NodeId>, hint: Hint) {
+        self.cost = (self.cost + HINT_COST).min(BATCH_COST_MAX);
+        let is_merged = self.hints.iter_mut().rev().any(|it| it.0 == to && merge(&mut it.1, &hint));
+        if !is_merged && self.hints.len() < HINTS_MAX {
+            self.hints.push((to, hint));
+        }
+    }
+
+    /// Returns the request to send now. Call [`sent`](Self::sent) when it has succeeded or failed.
+    pub fn take(&mut self, now: Instant) -> Option<SendHints> {
+        self.next_deadline().filter(|at| *at <= now)?;
+        self.paid_at = self.paid_at.max(now) + std::mem::take(&mut self.cost);
+        self.is_sending = true;
+        Some(SendHints { from: self.me.clone(), hints: std::mem::take(&mut self.hints) })
+    }
+
+    /// Ends the request in flight.
+    pub fn sent(&mut self) {
+        self.is_sending = false;
+    }
+
+    /// Returns when [`take`](Self::take) has a request.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        (!self.is_sending && !self.hints.is_empty()).then(|| self.paid_at - BURST)
+    }
+}
+
+/// Makes `queued` stand for `new` too, if it can.
+fn merge(queued: &mut Hint, new: &Hint) -> bool {
+    // A receiver treats wakes, due jobs and later jobs differently.
+    let kind = |priority: i16, ms: u32| (Nudge::of_peer(priority, ms) == Nudge::WAKE, ms == 0);
+    match (queued, new) {
+        (Hint::Nudge(priority, ms), &Hint::Nudge(other, other_ms)) => {
+            let is_alike = kind(*priority, *ms) == kind(other, other_ms);
+            if is_alike {
+                (*priority, *ms) = (other.max(*priority), other_ms.min(*ms));
+            }
+            is_alike
+        }
+        (Hint::Watch(jobs), Hint::Watch(more)) | (Hint::Finished(jobs), Hint::Finished(more)) => {
+            let has_room = jobs.len() + more.len() <= FINISHED_IDS_MAX;
+            if has_room {
+                jobs.extend_from_slice(more);
+            }
+            has_room
+        }
+        (Hint::Cancelled, Hint::Cancelled) => true,
+        _ => false,
+    }
+}

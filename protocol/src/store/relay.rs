@@ -1,0 +1,64 @@
+//! The requests that carry traffic between processes that share only the store.
+
+use super::limits::{STORED_PARCEL_OVERHEAD, SWAP_BYTES};
+use super::requests::Request;
+use crate::hint::Hint;
+use crate::id::NodeId;
+
+/// Sends hints as notifications. A store without notifications drops them.
+///
+/// The response is `true` if notifications can also reach the sender.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SendHints {
+    /// The sending node or client.
+    pub from: NodeId,
+    /// Each hint with its receiver, or with `None` for all nodes.
+    pub hints: Vec<(Option<NodeId>, Hint)>,
+}
+
+impl Request for SendHints {
+    type Response = bool;
+}
+
+/// A payload that waits in the store for its receiver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredParcel {
+    /// The sending node.
+    pub from: NodeId,
+    /// The receiving node.
+    pub to: NodeId,
+    /// The encoded contents.
+    pub payload: Vec<u8>,
+}
+
+/// Stores a node's outgoing parcels, and removes and returns one [batch](batch_len) of those for it.
+///
+/// The batch is ordered by sender and number. It includes the node's own parcels that have waited for
+/// [`PARCEL_RETURN_MS`](super::limits::PARCEL_RETURN_MS), which their receivers can then no longer get.
+/// Any parcel that has waited for [`PARCEL_KEPT_MS`](super::limits::PARCEL_KEPT_MS) is deleted.
+///
+/// This request must not be repeated, because a parcel is delivered at most once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SwapParcels {
+    /// The node.
+    pub node: NodeId,
+    /// The number of the first outgoing parcel. A node never uses a number twice.
+    pub first: i64,
+    /// Each payload with its receiver.
+    pub outgoing: Vec<(NodeId, Vec<u8>)>,
+}
+
+impl Request for SwapParcels {
+    type Response = Vec<StoredParcel>;
+}
+
+/// Returns how many payloads of these sizes make a batch. It ends with the one that fills it.
+pub fn batch_len(sizes: impl IntoIterator<Item = usize>) -> usize {
+    let mut bytes = 0;
+    let has_room = |size: &usize| {
+        let before = bytes;
+        bytes += size + STORED_PARCEL_OVERHEAD;
+        before < SWAP_BYTES
+    };
+    sizes.into_iter().take_while(has_room).count()
+}
