@@ -112,7 +112,8 @@ pub(crate) struct Poller {
     /// The poll interval with this node's jitter.
     interval: Duration,
     wakes: Wakes,
-    is_unannounced: bool,
+    /// Whether notifications arrive, or `None` if the store has none.
+    is_listening: Option<bool>,
     /// The end of the window in which this node polls quickly.
     window: Option<Instant>,
     news: Option<News>,
@@ -193,7 +194,7 @@ impl Poller {
                     self.changed(None);
                 }
             }
-            Notice::Listening(is_listening) => self.is_unannounced = !is_listening,
+            Notice::Listening(is_listening) => self.is_listening = Some(is_listening),
             Notice::Message { .. } => self.reported(now, Nudge::now(i16::MIN)),
             Notice::Mail { .. } | Notice::Hint(..) => {}
         }
@@ -306,7 +307,7 @@ impl Poller {
     ) -> bool {
         let is_empty = fill == Fill::Short && self.news.is_none();
         (self.failures, self.looks.checked_at) = (0, Some(now));
-        if !jobs.is_empty() && self.is_unannounced && roles.finds_unannounced() {
+        if !jobs.is_empty() && self.is_listening == Some(false) && roles.finds_unannounced() {
             self.window = Some(now + FAST_POLL_WINDOW);
         }
         // Only a look reveals a reported job's delay, or when a rate admits the next jobs.
@@ -362,6 +363,11 @@ impl Poller {
         self.was_full
     }
 
+    /// Returns `true` if the store carries notifications between nodes.
+    pub(crate) fn is_listening(&self) -> bool {
+        self.is_listening == Some(true)
+    }
+
     /// Returns `true` during a window, when no peer is polling.
     pub(crate) fn is_in_window(&self) -> bool {
         self.window.is_some()
@@ -369,7 +375,7 @@ impl Poller {
 
     /// Returns `true` if polls are frequent, so that they should cause no steal requests.
     pub(crate) fn is_polling_quickly(&self, roles: &Roles) -> bool {
-        self.is_in_window() || (self.is_unannounced && roles.finds_unannounced())
+        self.is_in_window() || (self.is_listening == Some(false) && roles.finds_unannounced())
     }
 
     /// The current time between polls.

@@ -26,6 +26,7 @@ mod offers;
 mod order;
 pub(crate) mod places;
 mod spilled;
+mod streaks;
 mod surplus;
 mod tenants;
 mod unserved;

@@ -5,9 +5,11 @@
 //! The other jobs stay unclaimed, and the node wakes its peers as it does with a full deque.
 
 use super::{Dispatcher, Effect};
+use crate::id::NodeId;
 use crate::job::JobSpec;
 use crate::jobs::nudge::Nudge;
-use crate::limits::UNLINKED_AHEAD;
+use crate::limits::{UNLINKED_AHEAD, UNLINKED_HEAD_START};
+use crate::time::Instant;
 
 impl Dispatcher {
     /// Updates the unlinked peers that have one of this node's handlers.
@@ -55,6 +57,20 @@ impl Dispatcher {
             let lowest = self.deque.lowest();
             self.deque.entries().filter(|it| Some(it.job.spec.priority) > lowest).count() > ahead
         })
+    }
+
+    /// Plans a claim of this node, in case `node` is unlinked and does not act on its nudge.
+    pub(super) fn back_up(&mut self, now: Instant, node: &NodeId, nudge: Nudge) {
+        if self.unlinked.binary_search(node).is_ok() {
+            let nudge = Nudge { due_in: nudge.due_in.saturating_add(UNLINKED_HEAD_START), ..nudge };
+            self.poller.reported(now, nudge);
+            self.nudge_host(nudge);
+        }
+    }
+
+    /// Returns `true` if some peer finds this node's jobs only by polling.
+    pub(super) fn has_polling_peers(&self) -> bool {
+        !self.unlinked.is_empty() && !self.poller.is_listening()
     }
 
     /// Nudges the group, and the unlinked peers of other groups, which would otherwise steal.
