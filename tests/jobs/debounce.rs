@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{JobId, UntypedEnqueue};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -47,7 +48,7 @@ async fn edits_during_a_run_cause_one_more_and_tickets_resolve_on_any_node() {
         Mesh::builder(name).store(store).data(gate.clone()).job(reindex)
     };
     let a = node("a").start().await.unwrap();
-    let b = node("b").seed(a.gossip_addr().to_string()).start().await.unwrap();
+    let b = node("b").seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
     let (nodes, quiet) = ([a, b], Duration::from_millis(1));
     let batch: Batch = (1..=3).map(|version| edit(version, quiet)).collect();
     let mut tickets = nodes[0].enqueue_batch(batch).await.unwrap().of_one_kind::<Reindex>();

@@ -9,6 +9,7 @@ use meshwork::testing::TestMesh;
 use meshwork::{
     DurableActor, DurableContext, Handles, JobId, MeshBuilder, SendSignal, StateError, Tenant,
 };
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -252,7 +253,14 @@ async fn concurrent_callers_of_three_nodes_each_see_their_own_change() {
     let mut nodes: Vec<Mesh> = Vec::new();
     for name in ["a", "b", "c"] {
         let seeds = nodes.first().map(|it| it.gossip_addr().to_string());
-        nodes.push(node::<0>(name).store(store.clone()).seeds(seeds).start().await.unwrap());
+        nodes.push(
+            node::<0>(name)
+                .store(store.clone())
+                .seeds(unless_unlinked(seeds))
+                .start()
+                .await
+                .unwrap(),
+        );
     }
     let replies = join_all((0..600).map(|n| nodes[n % 3].call(edit("k", "x")))).await;
     let mut lengths: Vec<_> = replies.into_iter().map(|it| it.unwrap().len()).collect();
@@ -299,7 +307,8 @@ async fn a_state_is_upgraded_and_an_unreadable_one_holds_its_messages() {
     for (old, new, job, reply) in [("a", "b", held, "Aab"), ("b", "a", edit("k", "c"), "Aabc")] {
         let old = start(node::<0>(old)).await;
         old.enqueue(job.clone()).await.unwrap();
-        let new = start(node::<1>(new).seed(old.gossip_addr().to_string())).await;
+        let new =
+            start(node::<1>(new).seeds(unless_unlinked([old.gossip_addr().to_string()]))).await;
         assert_eq!(new.call(job).await.as_deref(), Ok(reply));
         tokio::join!(old.shutdown(HOUR), new.shutdown(HOUR));
     }

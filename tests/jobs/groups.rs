@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{JobId, MeshBuilder};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -69,8 +70,8 @@ async fn the_callback_of_a_batch_has_all_outcomes_though_a_node_stops_in_the_mid
     let with = |name| node(name, sqlite(folder.path())).data(seen.clone()).job(part).job(sum);
     let a = with("a").start().await.unwrap();
     let seed = a.gossip_addr().to_string();
-    let b = with("b").seed(&seed).start().await.unwrap();
-    let c = with("c").seed(&seed).start().await.unwrap();
+    let b = with("b").seeds(unless_unlinked([&seed])).start().await.unwrap();
+    let c = with("c").seeds(unless_unlinked([&seed])).start().await.unwrap();
     let mut batch: Batch = (0..PARTS).map(|n| Enqueue::new(&Part(n))).collect();
     let callback = batch.then(Enqueue::new(&Sum));
     let tickets = a.enqueue_batch(batch).await.unwrap();

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{InvalidLimit, Limit, LimitError, LimitTarget};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -56,7 +57,7 @@ async fn three_nodes_run_two_jobs_per_customer_and_failing_jobs_block_nothing() 
     for name in ["a", "b", "c"] {
         let node = Mesh::builder(name)
             .store(Store::sqlite(folder.path().join("jobs.db")))
-            .seeds(nodes.first().map(|seed| seed.gossip_addr().to_string()))
+            .seeds(unless_unlinked(nodes.first().map(|seed| seed.gossip_addr().to_string())))
             .slots(8)
             .limit("partner/*", Limit::new().concurrency(2))
             .data(calls.clone())

@@ -7,6 +7,7 @@ use meshwork::Schedule;
 use meshwork::prelude::*;
 use meshwork_test_support::schedules::{self, catch_up_after_a_restart, change_at_run_time};
 use meshwork_test_support::stores::Subject;
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -39,8 +40,11 @@ async fn each_tick_has_one_job_over_the_whole_mesh() {
     let mut nodes: Vec<Mesh> = Vec::new();
     for name in ["a", "b", "c"] {
         let seed = nodes.first().map(|first| first.gossip_addr().to_string());
-        let node =
-            Mesh::builder(name).bind("127.0.0.1:0").seeds(seed).data(sender.clone()).job(tick);
+        let node = Mesh::builder(name)
+            .bind("127.0.0.1:0")
+            .seeds(unless_unlinked(seed))
+            .data(sender.clone())
+            .job(tick);
         let node = node.store(Store::sqlite(folder.path().join("jobs.db")));
         nodes.push(node.periodic("tick", every_second(), at).start().await.unwrap());
     }

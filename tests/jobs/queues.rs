@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, QueueError};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -68,7 +69,7 @@ async fn a_paused_queue_stands_still_on_every_node_and_across_restarts() {
     let gate = Arc::new(Gate { begun: AtomicUsize::new(0), open: Semaphore::new(0) });
     let a = node("a", folder.path(), &gate).start().await.unwrap();
     let seed = a.gossip_addr().to_string();
-    let b = node("b", folder.path(), &gate).seed(seed).start().await.unwrap();
+    let b = node("b", folder.path(), &gate).seeds(unless_unlinked([seed])).start().await.unwrap();
     let runs = a.enqueue(Enqueue::new(&Deliver)).await.unwrap();
     while gate.begun.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
@@ -131,7 +132,7 @@ async fn a_node_runs_only_its_queues_and_keeps_to_their_caps() {
     assert_eq!((unserved, gate.begun.load(Ordering::SeqCst)), (vec![("mail", 100)], 0));
 
     let b = node("b", folder.path(), &gate).queues(["mail", "reports"]).queue_slots("mail", 1);
-    let b = b.seed(a.gossip_addr().to_string()).start().await.unwrap();
+    let b = b.seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
     while gate.begun.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }

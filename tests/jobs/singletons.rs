@@ -7,6 +7,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, Runnin
 use futures_util::future::join_all;
 use meshwork::testing::{Link, LinkTable};
 use meshwork::{Mesh, MeshBuilder, Singleton, SingletonContext, SingletonError, SingletonMessage};
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -118,8 +119,9 @@ async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
     let store = shared_store();
     let a = node("a", log).store(store.clone()).start().await.unwrap();
     eventually("it starts", async || log.count("started") > 0).await;
-    let b = b.store(store).seed(a.gossip_addr().to_string()).start().await.unwrap();
-    eventually("a knows b", async || a.members().present().count() == 2).await;
+    let b =
+        b.store(store).seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
+    eventually("a knows b", async || a.hash_ring().len() == 2).await;
     [a, b]
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{JobFilter, JobState, MeshBuilder};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -42,7 +43,7 @@ fn node(name: &str, folder: &Path) -> MeshBuilder {
 async fn two(folder: &Path) -> [Mesh; 2] {
     let a = node("a", folder).job(wait).start().await.unwrap();
     let seed = a.gossip_addr().to_string();
-    let b = node("b", folder).job(wait).seed(seed).start().await.unwrap();
+    let b = node("b", folder).job(wait).seeds(unless_unlinked([seed])).start().await.unwrap();
     [a, b]
 }
 
@@ -112,7 +113,8 @@ async fn a_handler_whose_job_is_cancelled_on_another_node_is_told_and_dropped_if
     let worker = node("worker", folder.path()).slots(4).data(Seen::clone(&seen)).job(obey);
     let worker = worker.cancel_grace(Duration::from_millis(50)).start().await.unwrap();
     let front = node("front", folder.path()).slots(0).job_elsewhere::<Obey>();
-    let front = front.seed(worker.gossip_addr().to_string()).start().await.unwrap();
+    let front =
+        front.seeds(unless_unlinked([worker.gossip_addr().to_string()])).start().await.unwrap();
     let jobs = ["fails", "finishes", "stays"].map(|how| Enqueue::new(&Obey(how.into())));
     let tickets = front.enqueue_all(jobs).await.unwrap();
     seen.subscribe().wait_for(|(begun, _)| *begun == 3).await.unwrap();
@@ -217,7 +219,7 @@ async fn jobs_of_a_serial_key_run_one_after_another_on_any_node() {
     let with =
         |name| node(name, folder.path()).data(Notes::clone(&notes)).job_with(note, options.clone());
     let a = with("a").start().await.unwrap();
-    let b = with("b").seed(a.gossip_addr().to_string()).start().await.unwrap();
+    let b = with("b").seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
     let nodes = [a, b];
     let mut tickets = Vec::new();
     for nth in 0..30 {

@@ -14,6 +14,7 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_test_support::sized;
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -385,7 +386,7 @@ async fn a_job_that_one_version_cannot_decode_is_left_to_another() {
     });
     let new = new
         .bind("127.0.0.1:0")
-        .seed(old.gossip_addr().to_string())
+        .seeds(unless_unlinked([old.gossip_addr().to_string()]))
         .store(store.clone())
         .start()
         .await

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, NodeState, NodeStatus};
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -112,7 +113,7 @@ async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
     let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
     let a = node("a", &folder).start().await.unwrap();
     let start_b = async || {
-        let b = node("b", &folder).seeds([a.gossip_addr().to_string()]);
+        let b = node("b", &folder).seeds(unless_unlinked([a.gossip_addr().to_string()]));
         b.data(gate.clone()).job(hold).start().await.unwrap()
     };
     let b = start_b().await;
@@ -173,4 +174,27 @@ async fn an_idle_node_writes_only_its_first_report() {
     mesh.shutdown(Duration::ZERO).await;
     let reports = file.query_row("SELECT count(*) FROM node_reports", [], |row| row.get(0));
     assert_eq!(reports, Ok(0));
+}
+
+#[actix::test]
+async fn nodes_without_seeds_share_the_ring_and_the_long_jobs_of_one() {
+    let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
+    let mut nodes = Vec::new();
+    for id in ["a", "b", "c"] {
+        nodes.push(node(id, &folder).data(gate.clone()).job(hold).start().await.unwrap());
+    }
+    let tickets = nodes[0].enqueue_all((0..6).map(|_| Enqueue::new(&Hold))).await.unwrap();
+    eventually("all six jobs run", async || gate.receiver_count() == 6).await;
+    for node in &nodes {
+        eventually("the ring has all nodes", async || node.hash_ring().len() == 3).await;
+        assert_eq!(node.members().present().count(), 1);
+    }
+    gate.send_replace(true);
+    for ticket in &tickets {
+        assert!(nodes[1].outcome(ticket).await.unwrap().succeeded().is_some());
+    }
+    while let Some(node) = nodes.pop() {
+        eventually("the ring shrinks", async || node.hash_ring().len() == nodes.len() + 1).await;
+        node.shutdown(Duration::ZERO).await;
+    }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use meshwork::DurableActor;
 use meshwork::prelude::*;
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -30,7 +31,7 @@ pub(crate) async fn run(setup: Setup) {
     tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
     let node = Mesh::builder(&setup.name)
         .bind(&setup.addresses[setup.place])
-        .seeds(&setup.addresses)
+        .seeds(unless_unlinked(&setup.addresses))
         .store(database::store(&setup.database))
         .lease_term(LEASE)
         .slots(8);

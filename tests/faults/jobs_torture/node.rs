@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, PgTransaction};
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
@@ -53,7 +54,8 @@ pub(crate) struct Setup {
 
 impl Setup {
     pub(crate) fn builder(&self) -> MeshBuilder {
-        let mut builder = Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(&self.seeds);
+        let mut builder =
+            Mesh::builder(&self.name).bind("127.0.0.1:0").seeds(unless_unlinked(&self.seeds));
         if self.is_hurried {
             let period = Duration::from_millis(200);
             builder = builder.lease_term(LEASE).protocol_period(period).poll_interval(period);

@@ -64,6 +64,16 @@ pub fn sized<T>(quick: T, full: T) -> T {
     if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
 }
 
+/// Returns `true` if the nodes of a test are to share only their store.
+pub fn is_unlinked() -> bool {
+    std::env::var_os("MESHWORK_UNLINKED").is_some()
+}
+
+/// Returns the seeds of a node whose test must also pass without links, and none if [`is_unlinked`].
+pub fn unless_unlinked<T>(seeds: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    seeds.into_iter().filter(|_| !is_unlinked())
+}
+
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.
 pub fn folder_in_memory() -> tempfile::TempDir {
     // The prefix and the fallback are short, because the path of a Unix socket has at most 107 bytes.

@@ -10,6 +10,7 @@ use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::CountJobs;
 use meshwork_protocol::store::limits::SETTLE_MAX;
 use meshwork_test_support::stores::*;
+use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::*;
@@ -126,7 +127,7 @@ async fn racing_debounced_edits_are_covered_by_runs_that_never_overlap() {
         builder.data(runs.clone()).job(reindex)
     };
     let a = node("a").start().await.unwrap();
-    let b = node("b").seed(a.gossip_addr().to_string()).start().await.unwrap();
+    let b = node("b").seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
     let nodes = [a, b];
     let editor = async |nth: usize| {
         let (mut user, connection) =

@@ -154,6 +154,12 @@ impl World {
             || self.hosts.iter().any(|host| host.paused || !host.lag.is_zero())
     }
 
+    /// Returns the causes for which a running host counts other nodes as unlinked.
+    pub fn unlinked(&self, host: HostIx) -> Vec<crate::links::Cause> {
+        let jobs = self.hosts[host].machines.iter().filter_map(|it| it.jobs.as_deref());
+        jobs.flat_map(|it| it.links.unlinked()).map(|(_, peer)| peer.cause).collect()
+    }
+
     /// Returns the mesh-wide limits.
     pub fn limit_rules(&self) -> &Rules {
         self.with_jobs().store.table.limit_rules()

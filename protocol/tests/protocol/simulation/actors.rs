@@ -16,7 +16,7 @@ use meshwork_protocol::sim::{
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 use meshwork_protocol::store::turns::{ReadTurn, StateKey};
 
-use super::jobs_common::{calm, mail, ms, settle_store, small, swim};
+use super::jobs_common::{calm, mail, ms, settle_store, small, swim, unlink};
 
 const KINDS: [Kind; 3] = [Kind::Common, Kind::Message, Kind::OtherMessage];
 const VERSIONS: [Version; 3] = [Version::First, Version::NewField, Version::NewFormat];
@@ -289,6 +289,21 @@ fn paths(world: &mut World) -> BTreeSet<&'static str> {
         ]
     });
     paths.filter(|(_, is_taken)| *is_taken).map(|(name, _)| name).collect()
+}
+
+#[test]
+fn messages_are_handled_once_and_in_order_between_unlinked_nodes() {
+    for_seeds(RUNS / 16, |seed| {
+        let mut it = Scenario::new(seed, small());
+        unlink(&mut it.world);
+        for _ in 0..50 {
+            it.work();
+            it.disturb();
+        }
+        calm(&mut it.world);
+        it.finish_deployment();
+        check(&mut it.world);
+    });
 }
 
 #[test]

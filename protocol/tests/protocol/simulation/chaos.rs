@@ -7,7 +7,7 @@ use meshwork_protocol::job::{Due, Prerequisite, Terms};
 use meshwork_protocol::sim::jobs::{Act, JobsConfig, Kind, Play};
 use meshwork_protocol::sim::{Faults, Order, StoreFaults, World};
 
-use super::jobs_common::{TERM, calm, mail, ms, small, swim};
+use super::jobs_common::{TERM, calm, mail, ms, small, swim, unlink_some};
 
 /// Any job. Most have a limit key if the mesh has limits.
 fn order(rng: &mut fastrand::Rng, has_limits: bool) -> Order {
@@ -61,6 +61,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
     let nodes = rng.usize(3..=6);
     let faults = Faults::lossy(rng.f64() * 0.3);
     let mut world = World::mesh_with_jobs(seed, swim(), config, faults, nodes);
+    unlink_some(&mut world, seed);
     world.allow_false_deaths();
     prepare(&mut world);
     let has_limits = !world.limit_rules().is_empty();

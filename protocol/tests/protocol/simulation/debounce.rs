@@ -5,7 +5,7 @@ use meshwork_protocol::job::{Debounce, Prerequisite, Terms};
 use meshwork_protocol::sim::jobs::{Act, Play};
 use meshwork_protocol::sim::{Faults, Order, RUNS, StoreFaults, World, for_seeds};
 
-use super::jobs_common::{calm, ms, settle, small, swim};
+use super::jobs_common::{calm, ms, settle, small, swim, unlink_some};
 
 fn edit(key: &str, quiet_ms: u64, max_ms: Option<u64>) -> Order {
     let debounce = Some(Debounce { key: key.into(), quiet_ms, max_ms });
@@ -18,6 +18,7 @@ fn debounced_jobs_keep_their_guarantees_under_faults() {
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        unlink_some(&mut world, seed);
         world.allow_false_deaths();
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.1);
         let mut jobs = Vec::new();

@@ -13,7 +13,7 @@ use meshwork_protocol::store::mailbox::{Arrival, PostSignal, Posted, ReadMailbox
 use meshwork_protocol::store::mesh_limits::Limit;
 use meshwork_protocol::store::{CountJobs, ReadJob, ReadSteps, RunNow};
 
-use super::jobs_common::{calm, ms, settle_store, small, swim};
+use super::jobs_common::{calm, ms, settle_store, small, swim, unlink_some};
 
 #[test]
 fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
@@ -21,6 +21,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        unlink_some(&mut world, seed);
         world.allow_false_deaths();
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
         let mut sent = BTreeMap::<JobId, BTreeSet<String>>::new();
@@ -61,6 +62,7 @@ fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        unlink_some(&mut world, seed);
         world.allow_false_deaths();
         world.set_limit("k".into(), Limit::new().concurrency(rng.u32(1..4)));
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);
@@ -110,6 +112,7 @@ fn generated_flows_rest_continue_halt_and_are_rewound_without_losing_a_signal() 
     for_seeds(RUNS / 4, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::lossy(0.1), 3);
+        unlink_some(&mut world, seed);
         world.allow_false_deaths();
         world.set_limit("k".into(), Limit::new().concurrency(rng.u32(1..4)));
         *world.store_faults() = StoreFaults::flaky(rng.f64() * 0.06);

@@ -13,7 +13,7 @@ use meshwork_protocol::jobs::steal::StealConfig;
 use meshwork_protocol::membership::SwimConfig;
 use meshwork_protocol::sim::invariants::settled;
 use meshwork_protocol::sim::jobs::JobsConfig;
-use meshwork_protocol::sim::{StoreFaults, World};
+use meshwork_protocol::sim::{Firewall, StoreFaults, World};
 use meshwork_protocol::store::CountJobs;
 
 /// The protocol period of [`swim`].
@@ -97,4 +97,17 @@ pub(crate) fn calm(world: &mut World) {
     }
     world.set_store_time_of_day(0);
     world.set_paused(mail(), false);
+}
+
+/// Leaves the nodes only the store, for every fourth seed or if `MESHWORK_UNLINKED` is set.
+pub(crate) fn unlink_some(world: &mut World, seed: u64) {
+    if seed.is_multiple_of(4) || meshwork_test_support::is_unlinked() {
+        unlink(world);
+    }
+}
+
+/// Leaves the nodes only the store.
+pub(crate) fn unlink(world: &mut World) {
+    world.allow_false_deaths();
+    world.network.firewall = Some(Firewall::Everything);
 }

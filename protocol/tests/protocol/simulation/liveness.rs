@@ -13,7 +13,7 @@ use meshwork_protocol::sim::{Faults, Order, RUNS, Sabotage, World, for_seeds};
 use meshwork_protocol::store::QueueSet;
 use meshwork_protocol::store::mesh_limits::{Limit, LimitTarget};
 
-use super::jobs_common::{mail, ms, settle, small, swim};
+use super::jobs_common::{mail, ms, settle, small, swim, unlink_some};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,6 +23,12 @@ fn mesh(seed: u64, nodes: &str, slots: usize) -> World {
 }
 
 fn mesh_with(seed: u64, nodes: &str, slots: usize, sharing: Sharing) -> World {
+    let mut world = starting_mesh(seed, nodes, slots, sharing);
+    world.run_for(2 * SECOND);
+    world
+}
+
+fn starting_mesh(seed: u64, nodes: &str, slots: usize, sharing: Sharing) -> World {
     let config = JobsConfig { deque: DequeConfig::default(), slots, sharing, ..small() };
     let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 0);
     for (host, serves) in nodes.chars().enumerate() {
@@ -32,7 +38,6 @@ fn mesh_with(seed: u64, nodes: &str, slots: usize, sharing: Sharing) -> World {
         }
         world.start(host);
     }
-    world.run_for(2 * SECOND);
     world
 }
 
@@ -100,7 +105,9 @@ fn due_jobs_start_in_any_mix_of_limits_queues_and_priorities() {
     for_seeds(RUNS / 2, |seed| {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x11fe);
         let nodes = ["b", "dm", "bbb", "dmb", "ddmm"][rng.usize(..5)];
-        let mut world = mesh(seed, nodes, [1, 2, 8][rng.usize(..3)]);
+        let mut world = starting_mesh(seed, nodes, [1, 2, 8][rng.usize(..3)], Sharing::default());
+        unlink_some(&mut world, seed);
+        world.run_for(2 * SECOND);
         for step in 0..rng.usize(4..12) {
             if step == 0 || rng.u32(0..5) == 0 {
                 let (target, limit) = any_limit(&mut rng);

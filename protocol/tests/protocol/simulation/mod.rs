@@ -25,3 +25,4 @@ mod scenarios;
 mod schedules;
 mod steals;
 mod tenants;
+mod unlinked;

@@ -7,7 +7,7 @@ use meshwork_protocol::schedule::{CatchUp, Definition, Record, Run, ScheduleSour
 use meshwork_protocol::sim::jobs::Periodic;
 use meshwork_protocol::sim::{Faults, StoreFaults, World, for_seeds};
 
-use super::jobs_common::{TERM, calm, ms, small, swim};
+use super::jobs_common::{TERM, calm, ms, small, swim, unlink_some};
 
 const NODES: usize = 4;
 const SHORT: Periodic = Periodic { every_ms: 2_000, takes_ms: 20, is_unique: false };
@@ -15,6 +15,7 @@ const ALL: CatchUp = CatchUp::All(1_000);
 
 fn mesh(seed: u64, declared: &[Definition]) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), NODES);
+    unlink_some(&mut world, seed);
     world.allow_false_deaths();
     (0..NODES).for_each(|host| world.declare(host, declared.to_vec()));
     world.run_for(ms(100));

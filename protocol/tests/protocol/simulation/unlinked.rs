@@ -1,0 +1,131 @@
+//! Tests the scheduling of nodes that share only the store.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::deque::DequeConfig;
+use meshwork_protocol::links::Cause;
+use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
+use meshwork_protocol::sim::{Faults, Firewall, Order, World, for_seeds};
+
+use super::jobs_common::{ms, settle, small, swim, unlink};
+
+/// Three nodes with two slots each. The second one has fewer handlers, so there are two groups.
+fn mesh(seed: u64, is_linked: bool) -> World {
+    let config = JobsConfig { deque: DequeConfig::default(), ..small() };
+    let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 3);
+    if !is_linked {
+        unlink(&mut world);
+    }
+    world.run_for(ms(3_000 + seed * 337 % 1_000));
+    world
+}
+
+fn job(length_ms: u64) -> Order {
+    let play = Play { attempts: vec![(ms(length_ms), Act::Succeed)] };
+    Order { play, max_attempts: 3, ..Order::default() }
+}
+
+fn flood(world: &mut World, jobs: usize, length_ms: u64) {
+    (0..jobs).for_each(|_| _ = world.submit(0, job(length_ms)));
+}
+
+/// Submits jobs to the first node, and returns how long the last one waits.
+fn longest_wait(world: &mut World, jobs: usize, length_ms: u64) -> Duration {
+    let start = world.now();
+    flood(world, jobs, length_ms);
+    settle(world);
+    world.wanted().filter_map(|(_, it)| it.begun).max().unwrap().saturating_since(start)
+}
+
+#[test]
+fn long_jobs_of_one_node_use_the_slots_of_all() {
+    for_seeds(20, |seed| {
+        for rounds in [1, 5] {
+            let took = longest_wait(&mut mesh(seed, false), 6 * rounds, 4_000) + ms(4_000);
+            let used = 4.0 * rounds as f64 / took.as_secs_f64();
+            assert!(used >= 0.95, "{rounds} rounds: {used}");
+        }
+    });
+}
+
+#[test]
+fn short_jobs_keep_their_throughput() {
+    for_seeds(10, |seed| {
+        let [linked, unlinked] = [true, false].map(|it| longest_wait(&mut mesh(seed, it), 900, 10));
+        assert!(unlinked <= linked.mul_f64(1.15), "{unlinked:?} against {linked:?}");
+    });
+}
+
+#[test]
+fn long_jobs_that_follow_short_ones_are_released() {
+    for_seeds(20, |seed| {
+        let mut world = mesh(seed, false);
+        longest_wait(&mut world, 100, 5);
+        let wait = longest_wait(&mut world, 6, 20_000);
+        assert!(wait <= ms(3_000), "{wait:?}");
+    });
+}
+
+#[test]
+fn retries_leave_a_broken_node() {
+    for_seeds(20, |seed| {
+        let mut world = mesh(seed, false);
+        world.set_defect(0, Some(Act::Retry));
+        for _ in 0..40 {
+            world.submit(0, job(10));
+            world.run_for(ms(100));
+        }
+        settle(&mut world);
+        assert!(world.wanted().all(|(_, it)| matches!(it.outcome, Some(Recorded::Succeeded(_)))));
+    });
+}
+
+#[test]
+fn all_nodes_agree_on_the_owner_of_a_key() {
+    for_seeds(20, |seed| {
+        let mut world = mesh(seed, false);
+        for host in 0..3 {
+            world.submit(host, Order { key: Some(seed.to_string()), ..job(10) });
+            settle(&mut world);
+        }
+        let hosts: BTreeSet<_> = world.wanted().map(|(_, it)| it.begun_on).collect();
+        assert_eq!(hosts.len(), 1);
+    });
+}
+
+#[test]
+fn nodes_notice_a_firewall_and_its_removal() {
+    let cases = [
+        (Firewall::Everything, Cause::NoMember),
+        (Firewall::Datagrams, Cause::NoDatagrams),
+        (Firewall::Streams, Cause::NoStreams),
+    ];
+    for_seeds(10, |seed| {
+        for (firewall, cause) in cases {
+            let mut world = mesh(seed, true);
+            world.allow_false_deaths();
+            world.network.firewall = Some(firewall);
+            world.run_for(ms(30_000));
+            // Only the attempts to steal these jobs reveal that streams are blocked.
+            flood(&mut world, 6, 40_000);
+            world.run_for(ms(30_000));
+            assert!(world.unlinked(0).contains(&cause), "{firewall:?}: {:?}", world.unlinked(0));
+            assert!(world.wanted().all(|(_, it)| it.begun.is_some()), "{firewall:?}");
+            world.network.firewall = None;
+            world.run_for(ms(125_000));
+            assert!((0..3).all(|host| world.unlinked(host).is_empty()), "{firewall:?}");
+        }
+    });
+}
+
+#[test]
+fn crashed_member_never_counts_as_unlinked() {
+    for_seeds(20, |seed| {
+        let mut world = mesh(seed, true);
+        world.crash(2);
+        let has_unlinked = |world: &World| (0..2).any(|host| !world.unlinked(host).is_empty());
+        assert_eq!(world.run_until(ms(10_000), has_unlinked), None);
+    });
+}
