@@ -133,6 +133,8 @@ mod job_pages {
     struct TestingFlows;
     #[doc = include_str!("../docs/operating/managing-jobs.md")]
     struct ManagingJobs;
+    #[doc = include_str!("../docs/operating/hosting.md")]
+    struct Hosting;
     #[doc = include_str!("../docs/operating/history.md")]
     struct History;
     #[doc = include_str!("../docs/jobs/batches.md")]

@@ -956,7 +956,8 @@ impl Mesh {
         self.0.wired.table.load_full()
     }
 
-    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes.
+    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes. It includes the
+    /// nodes that this one reaches only through the store.
     pub fn hash_ring(&self) -> Arc<HashRing> {
         self.0.wired.ring.load_full()
     }
