@@ -686,6 +686,10 @@ pub const ADMISSION_WAIT: Duration = Duration::from_millis(1_500);
 /// admissions.
 pub const SYNC_DIALS_MAX: usize = 16;
 
+/// The most unknown nodes that are dialled for one listing of the leases. More than one, because some
+/// may have crashed, and few, because behind a firewall every dial fails.
+pub const DISCOVERY_DIALS_MAX: usize = 3;
+
 /// The maximum number of replies per protocol period to pings from nodes that are not present
 /// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed
 /// address.

@@ -560,7 +560,8 @@ impl MeshBuilder {
     /// Adds a seed: the `host:port` gossip address of a node through which this node joins the
     /// mesh.
     ///
-    /// Host names are resolved again at each connection attempt.
+    /// Host names are resolved again at each connection attempt. A node with a key needs no seed,
+    /// because it finds the other nodes through the store.
     pub fn seed(mut self, seed: impl Into<String>) -> Self {
         self.config.seeds.push(seed.into());
         self

@@ -96,6 +96,7 @@ impl Recipients {
                 push: w.recipient("LeaseKeeper", &jobs.deque),
                 forget: w.recipient("LeaseKeeper", &jobs.stealer),
                 generation: w.recipient("LeaseKeeper", &membership.members),
+                listed: w.recipient("LeaseKeeper", &membership.members),
                 notices: w.recipient("LeaseKeeper", overseer),
                 events: w.recipient("LeaseKeeper", &jobs.collector),
                 nudged: w.recipient("LeaseKeeper", &jobs.deque),

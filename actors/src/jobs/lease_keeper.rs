@@ -14,6 +14,7 @@
 //! - [`JobEvent`] to the result collector;
 //! - [`Nudged`] to the deque owner, and nudges to peers, when it has requeued jobs;
 //! - [`LinksChanged`] to the ring keeper and the deque owner;
+//! - [`LeasesListed`] to the membership store;
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
@@ -45,7 +46,8 @@ use crate::jobs::messages::{
 };
 use crate::membership::hints::Hints;
 use crate::membership::messages::{
-    GenerationChanged, JobCancelled, LinkObserved, LinksChanged, MembershipChanged, Nudged,
+    GenerationChanged, JobCancelled, LeasesListed, LinkObserved, LinksChanged, MembershipChanged,
+    Nudged,
 };
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::{Identity, Lease};
@@ -80,6 +82,8 @@ pub struct Recipients {
     pub forget: Recipient<ForgetSteals>,
     /// `MembershipStore`.
     pub generation: Recipient<GenerationChanged>,
+    /// `MembershipStore`.
+    pub listed: Recipient<LeasesListed>,
     /// `Overseer`.
     pub notices: Recipient<NodeNotice>,
     /// `ResultCollector`.
@@ -444,6 +448,8 @@ impl Handler<Answered> for LeaseKeeper {
     fn handle(&mut self, Answered(input): Answered, ctx: &mut Self::Context) {
         self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
+            let addresses = leases.iter().filter_map(|row| Some((row.owner.clone(), row.gossip?)));
+            self.recipients.listed.do_send(LeasesListed(addresses.collect()));
             let processes =
                 leases.iter().filter_map(|row| Some((&row.owner, row.process.as_ref()?)));
             self.processes =

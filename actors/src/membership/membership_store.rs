@@ -8,7 +8,7 @@
 //!
 //! - [`MembersHeard`], [`MemberVerdict`] and [`IsolationChanged`] from the prober;
 //! - [`PeerRequest`] from the gossip socket;
-//! - [`GenerationChanged`] from the lease keeper;
+//! - [`GenerationChanged`] and [`LeasesListed`] from the lease keeper;
 //! - [`SubscribeMembership`], [`JoinSeeds`], [`ReadLoads`], [`SetTags`] and [`Leave`] from the
 //!   node.
 //!
@@ -38,9 +38,9 @@ use tokio::sync::oneshot;
 
 use crate::membership::member_table::MemberTable;
 use crate::membership::messages::{
-    AnnounceLeave, Dial, GenerationChanged, IsolationChanged, JoinSeeds, Leave, LoadChanged,
-    MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, ReadLoads, SetTags, SpreadChanged,
-    SubscribeMembership,
+    AnnounceLeave, Dial, GenerationChanged, IsolationChanged, JoinSeeds, LeasesListed, Leave,
+    LoadChanged, MemberVerdict, MembersHeard, MembershipChanged, PeerRequest, ReadLoads, SetTags,
+    SpreadChanged, SubscribeMembership,
 };
 use crate::membership::story::Story;
 use crate::runtime::driver::{Carrier, Driver};
@@ -297,6 +297,14 @@ impl Handler<JoinSeeds> for MembershipStore {
 
     fn handle(&mut self, JoinSeeds(seeds): JoinSeeds, ctx: &mut Self::Context) {
         self.input(Input::JoinSeeds(seeds), ctx);
+    }
+}
+
+impl Handler<LeasesListed> for MembershipStore {
+    type Result = ();
+
+    fn handle(&mut self, LeasesListed(leases): LeasesListed, ctx: &mut Self::Context) {
+        self.input(Input::Listed(leases), ctx);
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use meshwork_protocol::id::{Generation, JobId, NodeId};
+use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::links::{Links, Observation};
 use meshwork_protocol::load::LoadReport;
@@ -124,6 +124,11 @@ pub struct AnnounceLeave;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct JoinSeeds(pub Vec<String>);
+
+/// The current leases with their gossip addresses, for `MembershipStore`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LeasesListed(pub Vec<(Owner, SocketAddr)>);
 
 /// Leaves the mesh, for `MembershipStore`: the own record becomes Left, and some members are told.
 /// Answered when they were.

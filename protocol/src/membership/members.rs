@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::id::{Generation, Incarnation, NodeId};
+use crate::id::{Generation, Incarnation, NodeId, Owner};
 use crate::limits::{
     ADMISSION_WAIT, ADMISSIONS_MAX, ADMITTER_MEMBERS_MAX, CONNECT_TIMEOUT, GENERATION_HEARD_MAX,
     MEMBERS_MAX, RESPONSE_TIMEOUT, SEEDS_MAX, SYNC_DIALS_MAX,
@@ -26,6 +26,7 @@ use crate::limits::{
 use crate::load::LoadTable;
 use crate::machine::Machine;
 use crate::member::{Accusers, Member, MemberState};
+use crate::membership::discovery::Discovery;
 use crate::membership::parts::Parts;
 use crate::membership::records::Records;
 use crate::membership::sync::{Redials, Seeds, Syncs, spread_max};
@@ -63,6 +64,7 @@ pub struct Members {
     loads: LoadTable,
     rng: fastrand::Rng,
     seeds: Seeds,
+    discovery: Option<Discovery>,
     syncs: Syncs,
     /// Who admitted this node, until it is asked who came since.
     admitted_by: Option<NodeId>,
@@ -100,7 +102,7 @@ enum Purpose {
     Seed { index: usize, join: bool },
     /// A member that was asked to admit this node, for want of a seed.
     Join,
-    /// A random member.
+    /// A random member, or a node that only the store lists.
     Sync,
     /// One whose table lacked something.
     Tell,
@@ -139,6 +141,7 @@ impl Members {
             loads: LoadTable::default(),
             rng: fastrand::Rng::with_seed(seed),
             seeds: Seeds::new(&config),
+            discovery: None,
             syncs: Syncs::new(&config),
             admitted_by: None,
             redials: Redials::new(&config),
@@ -152,6 +155,11 @@ impl Members {
         members.put(Instant::ZERO, me);
         members.counters.seeds_ignored = members.seeds.add(Instant::ZERO, seeds) as u64;
         members
+    }
+
+    /// Sets whether the node dials the unknown nodes of [`Input::Listed`]. By default it does not.
+    pub fn with_discovery(self, is_enabled: bool) -> Self {
+        Self { discovery: is_enabled.then(Discovery::default), ..self }
     }
 
     /// Keeps records in common with others. Before the first input.
@@ -217,6 +225,24 @@ impl Members {
     fn add_seeds(&mut self, now: Instant, seeds: Vec<String>) {
         self.counters.seeds_ignored += self.seeds.add(now, seeds) as u64;
         self.dial_seeds(now);
+    }
+
+    /// The store has already settled who holds each name, so a state exchange replaces the admission.
+    fn discover(&mut self, now: Instant, mut leases: Vec<(Owner, SocketAddr)>) {
+        // A seed that answers brings all members at once.
+        if self.is_over() || self.dials.values().any(|dial| dial.purpose.joins()) {
+            return;
+        }
+        let own = self.me().gossip;
+        let Some(discovery) = &mut self.discovery else { return };
+        // Dead members are redialled anyway.
+        leases.retain(|(owner, _)| {
+            let known = self.table.get(&owner.node);
+            owner.node != self.me && known.is_none_or(|it| it.generation < owner.generation)
+        });
+        for address in discovery.take_due(now, &mut self.rng, &self.config, own, leases) {
+            self.sync_with(now, Purpose::Sync, address);
+        }
     }
 
     fn handle_heard(&mut self, now: Instant, heard: Heard) {
@@ -798,6 +824,7 @@ impl Machine for Members {
             Input::Response { id, result } => self.handle_response(now, id, result),
             Input::GenerationChanged(generation) => self.set_generation(now, generation),
             Input::JoinSeeds(seeds) => self.add_seeds(now, seeds),
+            Input::Listed(leases) => self.discover(now, leases),
             Input::Isolated(is_isolated) => self.set_isolated(is_isolated),
             Input::SetTags(tags) => self.set_tags(now, tags),
             Input::Leave => self.leave(now),

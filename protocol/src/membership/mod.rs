@@ -13,6 +13,7 @@
 
 pub mod config;
 pub mod detector;
+mod discovery;
 pub mod dissemination;
 mod event;
 pub mod hash_ring;

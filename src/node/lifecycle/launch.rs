@@ -292,6 +292,7 @@ pub(crate) async fn start_actors(
     );
     start::leave_out_itself(&mut config.seeds, advertised_gossip).await;
     let seeds = config.seeds.len();
+    let has_key = checked.keyring.sends_with().is_some();
     #[cfg(target_os = "linux")]
     let (client, registry) = passes
         .as_ref()
@@ -315,6 +316,7 @@ pub(crate) async fn start_actors(
             &identity,
             [advertised_gossip, advertised_steal],
             checked.tags,
+            has_key,
         ),
         jobs: machines::jobs(&config, &identity, leases, &host),
         host: host.clone(),

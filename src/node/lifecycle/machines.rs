@@ -24,12 +24,14 @@ use meshwork_protocol::tags::Tags;
 use crate::node::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
 
-/// They start from the own record alone, and from the seeds.
+/// They start from the own record alone, and from the seeds. A node with a key also dials the nodes
+/// that the store lists.
 pub(crate) fn membership(
     config: &Config,
     identity: &Identity,
     [gossip, steal]: [SocketAddr; 2],
     tags: Tags,
+    has_key: bool,
 ) -> MembershipMachines {
     let me = Member {
         id: identity.node.clone(),
@@ -44,7 +46,8 @@ pub(crate) fn membership(
     };
     MembershipMachines {
         detector: Detector::new(config.swim.clone(), me.clone(), fastrand::u64(..)),
-        members: Members::new(config.swim.clone(), me, config.seeds.clone(), fastrand::u64(..)),
+        members: Members::new(config.swim.clone(), me, config.seeds.clone(), fastrand::u64(..))
+            .with_discovery(has_key),
     }
 }
 

@@ -117,7 +117,8 @@ async fn flood_with_connections() {
     const HELD: usize = 3 * HANDSHAKES_MAX;
     for (sources, places) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
         let mut cluster = Cluster::start(1, &[1]).await;
-        let newcomer = cluster.builder("n1", &[1]).start().await.unwrap();
+        // With the key, it would find the target through the store before the flood.
+        let newcomer = cluster.builder("n1", &[]).start().await.unwrap();
         let mut attacker = cluster.attacker(Keyring::default());
         attacker.sources = sources;
         let (memory, before, mut most, mut held) =
@@ -130,6 +131,10 @@ async fn flood_with_connections() {
                 }
                 most = most.max(descriptors().saturating_sub(before + held.len()));
                 if round == 20 {
+                    newcomer
+                        .set_keyring(Keyring::clone(&cluster.target().keyring()))
+                        .await
+                        .unwrap();
                     newcomer.join(vec![cluster.target().gossip_addr().to_string()]).unwrap();
                 }
                 if round >= sized(40, 200) && newcomer.metrics().steals_succeeded > 0 {

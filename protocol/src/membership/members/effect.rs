@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::id::Generation;
+use crate::id::{Generation, Owner};
 use crate::load::LoadReport;
 use crate::membership::{Changed, Heard, MembershipEvent, Verdict};
 use crate::tags::Tags;
@@ -74,6 +74,8 @@ pub enum Input {
     SetTags(Tags),
     /// More seeds (host names or addresses, with a port), dialled at once.
     JoinSeeds(Vec<String>),
+    /// The store lists these leases, with their gossip addresses.
+    Listed(Vec<(Owner, SocketAddr)>),
     /// Leave. Nothing is dialled, asked or answered afterwards.
     Leave,
 }

@@ -653,3 +653,29 @@ proptest! {
         prop_assert_eq!(asked, answered);
     }
 }
+
+#[test]
+fn unknown_nodes_of_the_store_are_dialled_in_turn_and_with_backoff() {
+    let dialled = |members: &mut Members, at_ms: u64| {
+        let lease = |name: &str, at| (Owner { node: id(name), generation: Generation(1) }, at);
+        let loopback = SocketAddr::from(([127, 0, 0, 1], 9));
+        let mut leases =
+            vec![lease("known", addr(3)), lease("twin", addr(1)), lease("local", loopback)];
+        leases.extend((10..14).map(|port| lease(&format!("n{port}"), addr(port))));
+        members.handle(ms(at_ms), Input::Listed(leases));
+        let port = |effect| match effect {
+            Effect::Dial { to: Target::Addr(to), request: Request::Sync { .. }, .. } => to.port(),
+            other => panic!("{other:?}"),
+        };
+        effects(members).into_iter().map(port).collect::<Vec<u16>>()
+    };
+    assert!(dialled(&mut members(&[]), 2).is_empty());
+    assert!(dialled(&mut members(&["seed:1"]).with_discovery(true), 2).is_empty());
+    let mut node = members(&[]).with_discovery(true);
+    hear(&mut node, &[member("known", 3)]);
+    let rounds = [2, 2, 101, 102, 102, 301, 302].map(|at_ms| dialled(&mut node, at_ms));
+    assert_eq!(rounds.each_ref().map(Vec::len), [3, 1, 0, 3, 1, 0, 3]);
+    let mut ports = rounds[..2].concat();
+    ports.sort_unstable();
+    assert_eq!(ports, [10, 11, 12, 13]);
+}

@@ -1,0 +1,47 @@
+//! Chooses which of the nodes that the store lists, and that gossip has never met, to dial.
+//!
+//! One state exchange merges two meshes, so a few dials for each listing are enough.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use crate::backoff::backoff;
+use crate::id::Owner;
+use crate::limits::{DISCOVERY_DIALS_MAX, LEASES_MAX};
+use crate::membership::SwimConfig;
+use crate::time::Instant;
+
+/// The strangers of the latest listing, each with the time of its next dial and the dials so far.
+#[derive(Debug, Default)]
+pub(crate) struct Discovery(BTreeMap<Owner, (Instant, u32)>);
+
+impl Discovery {
+    /// Returns the addresses that the node at `own` dials now, those with the fewest dials first.
+    pub(crate) fn take_due(
+        &mut self,
+        now: Instant,
+        rng: &mut fastrand::Rng,
+        config: &SwimConfig,
+        own: SocketAddr,
+        mut strangers: Vec<(Owner, SocketAddr)>,
+    ) -> Vec<SocketAddr> {
+        // A link needs both directions, and no other machine reaches a loopback address.
+        strangers.retain(|(_, at)| *at != own && at.ip().is_loopback() == own.ip().is_loopback());
+        rng.shuffle(&mut strangers);
+        strangers.truncate(LEASES_MAX);
+        let before = std::mem::take(&mut self.0);
+        let state = |owner: &Owner| before.get(owner).copied().unwrap_or((now, 0));
+        strangers.sort_by_key(|(owner, _)| state(owner).1);
+        let mut due = Vec::new();
+        for (owner, address) in strangers {
+            let (mut at, mut dials) = state(&owner);
+            if at <= now && due.len() < DISCOVERY_DIALS_MAX {
+                due.push(address);
+                at = now + backoff(config.protocol_period, dials, config.redial_interval_max);
+                dials = dials.saturating_add(1);
+            }
+            self.0.insert(owner, (at, dials));
+        }
+        due
+    }
+}
