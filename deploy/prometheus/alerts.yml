@@ -28,13 +28,14 @@ groups:
           summary: "{{ $labels.node }} gets no replies from any other member"
           action: Check that the node's gossip port is open for UDP and TCP, and that it uses the same key as the other nodes.
 
+      # Replicas without any links are no fault. Remove this alert if only some nodes are meant to be linked.
       - alert: MeshworkMeshSplit
-        expr: min(meshwork_members) < count(meshwork_members)
+        expr: min(meshwork_members) < count(meshwork_members) and max(meshwork_members) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Some running nodes do not see all other nodes
-          action: Compare the output of `meshwork status` on two nodes, then check seeds, keys and firewalls. No jobs are lost, but the load is less evenly balanced.
+          action: Run `meshwork nodes` to see which nodes are linked, then check addresses, keys and firewalls. The others keep working through the store.
 
       - alert: MeshworkWrongKey
         expr: rate(meshwork_datagrams_wrong_key_total[5m]) > 0

@@ -265,7 +265,7 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
     after_help = "Examples:\n  \
                   meshwork node --id a --db jobs.db --run resize=./resize.py\n  \
                   meshwork node --id b --db jobs.db --bind 127.0.0.1:7947 --seed 127.0.0.1:7946\n  \
-                  meshwork node --id c --db jobs.db --key-file mesh.key\n  \
+                  meshwork node --db jobs.db --key-file mesh.key\n  \
                   meshwork node --config node.toml --print-config"
 )]
 pub(crate) struct NodeArgs {

@@ -80,6 +80,9 @@ fn table(status: &Status) -> String {
         load.slots,
         f64::from(load.service_us) / 1_000.0,
     ));
+    if let Some(nodes @ 1..) = status.counters.get("nodes_unlinked").copied() {
+        text.push_str(&format!("unlinked nodes: {nodes}; `meshwork nodes` lists them\n\n"));
+    }
     text.push_str(&affinity(status));
     match &status.store {
         None => text.push_str("store: unavailable\n\n"),

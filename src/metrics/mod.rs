@@ -145,8 +145,8 @@ impl<'a> Scrape<'a, '_, Sample> {
                 "prefetch_count" => ("prefetches", Counter),
                 "gossip_bytes_sent" => ("gossip_sent_bytes", Counter),
                 "datagram_bytes_max" => ("datagram_max_bytes", Gauge),
-                "handlers_unserved" | "health_score" | "isolated" | "quarantines" | "suspects"
-                | "updates_queued" => (name, Gauge),
+                "handlers_unserved" | "health_score" | "isolated" | "nodes_unlinked"
+                | "quarantines" | "suspects" | "updates_queued" => (name, Gauge),
                 _ => (name, Counter),
             };
             self.single(name, MetricsSnapshot::HELP[row], |it| value(it.counters.rows()[row].1))?;
@@ -155,7 +155,7 @@ impl<'a> Scrape<'a, '_, Sample> {
     }
 
     fn of_nodes(&mut self) -> fmt::Result {
-        self.single("members", "Current members of the mesh, including this node.", |it| {
+        self.single("members", "Current members in gossip, including this node.", |it| {
             Gauge(it.members as u64)
         })?;
         self.single("slots", "Maximum number of jobs that this node runs concurrently.", |it| {

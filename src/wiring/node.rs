@@ -155,6 +155,7 @@ pub(crate) struct ReportRecipients {
     pub(crate) write: Recipient<Call<WriteReport>>,
     pub(crate) quarantined: Recipient<ReadQuarantined>,
     pub(crate) exclusions: Recipient<ReadExclusions>,
+    pub(crate) table: Arc<ArcSwap<MemberTable>>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) load: Arc<LoadCell>,
     pub(crate) metrics: Arc<Metrics>,
@@ -239,6 +240,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         quarantined: w.recipient("Report", &unstarted.jobs.deque),
         exclusions: w.recipient("Report", &unstarted.jobs.deque),
         identity: w.reads("Report", &shared.identity),
+        table: w.reads("Report", &shared.table),
         load: w.reads("Report", &shared.load),
         metrics: w.writes("Report", &shared.metrics),
     };

@@ -168,6 +168,8 @@ counters! {
     health_score,
     /// 1 while no member answers this node, otherwise 0.
     isolated,
+    /// Current number of live nodes with which this node shares only the store.
+    nodes_unlinked,
 }
 
 impl Metrics {

@@ -8,10 +8,11 @@ use serde::Serialize;
 use super::attention::{self, Attention, ITEMS_MAX};
 use super::census::{Census, ForcedCounts};
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
+use super::linking;
 use crate::history::Rollup;
 use crate::id::{Generation, NodeId, QueueName};
 use crate::member::MemberState;
-use crate::store::nodes::{CRASH_LISTED_MS, NodeState, NodeStatus};
+use crate::store::nodes::{NodeState, NodeStatus};
 
 /// The work of the whole mesh, and what needs attention.
 ///
@@ -54,6 +55,8 @@ pub struct Overview {
     pub unreadable_actors: u64,
     /// The nodes that hold a lease or have recently stopped responding, by name.
     pub nodes: Vec<NodeOverview>,
+    /// What linking would gain, if some nodes share only the store. Its wording may change.
+    pub link_advice: Option<String>,
     /// The health of the store.
     pub store: StoreOverview,
     /// The queues that have a label of their own in metrics, by name.
@@ -78,7 +81,8 @@ impl Overview {
 pub struct Viewpoint {
     /// The node, if there is one.
     pub node: Option<NodeId>,
-    /// The states of the members that it knows, with their generations if it has them.
+    /// The states of the members that it knows, with their generations if it has them. Unlinked nodes
+    /// are omitted, because gossip is wrong about them.
     pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
     /// For how long its lease renewals have gone unanswered, which dates an outage that nobody watched.
     pub unanswered_ms: u64,
@@ -105,23 +109,13 @@ pub struct Facts {
     pub round_trip_ms: Option<f64>,
     /// Why the latest request failed.
     pub error: Option<String>,
-    /// The members that gossip has declared dead, with the time at which this was first noticed.
-    pub dead: BTreeMap<NodeId, u64>,
     /// The [`onsets`] of the previous overview.
     pub onsets: BTreeMap<String, u64>,
 }
 
-impl Facts {
-    /// Updates [`dead`](Self::dead).
-    pub fn observe(&mut self, view: &Viewpoint) {
-        let dead = view.members.iter().filter(|(_, (state, _))| *state == MemberState::Dead);
-        let since = |node| self.dead.get(node).map_or(self.now_ms, |ms| self.now_ms.min(*ms));
-        self.dead = dead.map(|(node, _)| (node.clone(), since(node))).collect();
-    }
-}
-
 fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
-    let reported = facts.nodes.iter().flatten().map(|it| NodeOverview {
+    let all = facts.nodes.as_deref().unwrap_or_default();
+    let reported = all.iter().map(|it| NodeOverview {
         node: it.node.clone(),
         state: match view.members.get(&it.node) {
             Some((gossip, of)) if of.is_none_or(|of| of == it.generation) => {
@@ -137,13 +131,14 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         quarantined: it.quarantined.clone(),
         last_error: it.last_error.clone(),
         reported_ms: it.reported_ms,
+        links: it.links.filter(|_| it.state != NodeState::Unreachable),
+        unlinked: linking::unlinked(it, all),
     });
     // A crashed node's lease is gone within seconds, before an operator would have seen it.
-    let dead = facts.dead.iter().filter(|(_, ms)| facts.now_ms < *ms + CRASH_LISTED_MS);
-    // Gossip does not know of deaths before this node's start, nor the store of a shutdown during an outage.
+    // Gossip does not know of a shutdown behind a partition, nor the store of one during an outage.
     let has_left = |node| matches!(view.members.get(node), Some((MemberState::Left, _)));
     let crashed = facts.crashed.iter().filter(|node| !has_left(*node));
-    let dead = dead.map(|(node, _)| node).chain(crashed).map(|node| NodeOverview {
+    let dead = crashed.map(|node| NodeOverview {
         node: node.clone(),
         state: NodeState::Unreachable,
         version: None,
@@ -154,6 +149,8 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         quarantined: Vec::new(),
         last_error: None,
         reported_ms: None,
+        links: None,
+        unlinked: Vec::new(),
     });
     let by_name: BTreeMap<_, _> = dead.chain(reported).map(|it| (it.node.clone(), it)).collect();
     by_name.into_values().collect()
@@ -237,6 +234,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
         totals,
         unreadable_actors: census.unreadable_actors,
         nodes,
+        link_advice: linking::advice(reports),
         store,
         labels: census.labels.clone(),
         backlog: census.backlog(facts.now_ms).filter(|_| facts.error.is_none()).map(Arc::new),

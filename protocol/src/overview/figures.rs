@@ -119,6 +119,11 @@ pub struct NodeOverview {
     pub last_error: Option<String>,
     /// The time of the report, in milliseconds since the Unix epoch.
     pub reported_ms: Option<u64>,
+    /// The number of nodes that it is linked to, which means that they reach each other directly. It
+    /// is `None` if the node has not reported that.
+    pub links: Option<u32>,
+    /// The live nodes with which it shares only the store: the first 32 by name.
+    pub unlinked: Vec<NodeId>,
 }
 
 /// The health of the store, as seen by the node that made an overview.

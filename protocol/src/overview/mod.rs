@@ -11,6 +11,7 @@ pub mod compose;
 pub mod count;
 mod figures;
 mod holds;
+pub mod linking;
 pub mod sample;
 mod sum;
 #[cfg(test)]

@@ -37,6 +37,9 @@ fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
         failed_per_s,
         quarantined: Vec::new(),
         exclusions: Vec::new(),
+        links: None,
+        unlinked: Vec::new(),
+        lease_term: None,
         last_error: None,
         last_error_ms: None,
         reported_ms: None,
@@ -339,17 +342,17 @@ fn a_crashed_node_is_listed_for_a_while_after_its_lease() {
     let members = states.map(|(name, state)| (name.parse().unwrap(), (state, None))).into();
     let (view, mut facts) =
         (Viewpoint { unanswered_ms: 0, node: None, members }, facts(vec![node("a", 0.0, 0.0)], 0));
-    let mut after = |minutes: u64| {
-        facts.now_ms = NOW_MS + minutes * MINUTE_MS;
-        facts.observe(&view);
+    let mut listed = |crashed: &[&str]| {
+        facts.crashed = crashed.iter().map(|name| name.parse().unwrap()).collect();
         let overview = compose(&facts, &view);
         let states: Vec<_> = overview.nodes.iter().map(|it| it.state).collect();
         (states, overview.attention.iter().map(|it| it.kind).collect::<Vec<_>>())
     };
     let crashed =
         (vec![NodeState::Suspect, NodeState::Unreachable], vec![AttentionKind::UnreachableNode]);
-    assert_eq!([after(0), after(9)], [crashed.clone(), crashed]);
-    assert_eq!(after(10), (vec![NodeState::Suspect], vec![]));
+    assert_eq!(listed(&["b"]), crashed);
+    // The crash is long ago, or the node has shut down behind a partition.
+    assert_eq!(listed(&[]), (vec![NodeState::Suspect], vec![]));
 }
 
 #[test]
@@ -376,8 +379,7 @@ fn gossip_about_another_generation_is_ignored() {
             node: None,
             members: [("a".parse().unwrap(), dead)].into(),
         };
-        let mut facts = facts(vec![NodeStatus { state: stored, ..node("a", 0.0, 0.0) }], 0);
-        facts.observe(&view);
+        let facts = facts(vec![NodeStatus { state: stored, ..node("a", 0.0, 0.0) }], 0);
         assert!(compose(&facts, &view).nodes.iter().map(|it| it.state).eq([expected]));
     }
 }
@@ -439,4 +441,21 @@ fn an_outage_dates_from_the_first_unanswered_renewal() {
     let view = Viewpoint { unanswered_ms: MINUTE_MS, ..Viewpoint::default() };
     let item = &compose(&facts, &view).attention[0];
     assert_eq!((item.kind, item.since_ms), (AttentionKind::Store, Some(NOW_MS - MINUTE_MS)));
+}
+
+#[test]
+fn unlinked_nodes_are_named_on_both_sides_and_need_no_attention() {
+    let overview = |unlinked: &str, term_s| {
+        let with_term = |name, seconds| NodeStatus {
+            lease_term: Some(Duration::from_secs(seconds)),
+            ..node(name, 0.0, 0.0)
+        };
+        let a = NodeStatus { unlinked: vec![unlinked.parse().unwrap()], ..with_term("a", 15) };
+        compose(&facts(vec![a, with_term("b", term_s)], 0), &Viewpoint::default())
+    };
+    let apart = overview("b", 15);
+    assert!(apart.nodes.iter().map(|it| it.unlinked[0].as_str()).eq(["b", "a"]));
+    assert!(apart.attention.is_empty() && apart.link_advice.unwrap().starts_with("Some nodes"));
+    assert!(overview("b", 60).link_advice.unwrap().contains("15s on a but 60s on b"));
+    assert_eq!(overview("departed", 15).link_advice, None);
 }

@@ -155,7 +155,7 @@ classify! { Attention:
 
 classify! { NodeOverview:
     public(
-        node, state, version, slots, running, succeeded_per_s, failed_per_s, quarantined,
+        links, unlinked, node, state, version, slots, running, succeeded_per_s, failed_per_s, quarantined,
         reported_ms,
     ),
     last_error => error(),
@@ -163,7 +163,7 @@ classify! { NodeOverview:
 
 classify! { Overview:
     public(
-        now_ms, counted_ms, served_by, queues, queues_omitted, totals, unreadable_actors, store,
+        link_advice, now_ms, counted_ms, served_by, queues, queues_omitted, totals, unreadable_actors, store,
         labels, backlog,
     ),
     attention => nested(),

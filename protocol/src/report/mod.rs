@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::attempts::Attempts;
 pub use self::reporter::{Observed, Reporter};
-use crate::id::QueueName;
+use crate::id::{NodeId, QueueName};
 use crate::obstacle::Exclusion;
 use crate::survey::JobScope;
 
@@ -20,12 +20,14 @@ use crate::survey::JobScope;
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// The period over which rates are averaged.
 pub const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// The most queues that a report names. This and the next three limits keep it below about 20 KiB.
+/// The most queues that a report names. This and the next four limits keep it below about 20 KiB.
 pub const REPORT_QUEUES_MAX: usize = 64;
 /// The most quarantines that a report names.
 pub const REPORT_QUARANTINES_MAX: usize = 16;
 /// The most exclusions that a report names.
 pub const REPORT_EXCLUSIONS_MAX: usize = 32;
+/// The most unlinked nodes that a report names.
+pub const REPORT_UNLINKED_MAX: usize = 32;
 /// The length to which a report truncates an error, in bytes.
 pub const REPORT_ERROR_BYTES_MAX: usize = 300;
 
@@ -54,6 +56,10 @@ pub struct NodeReport {
     pub exclusions: Vec<Exclusion>,
     /// The latest failed attempt.
     pub last_error: Option<LastError>,
+    /// The number of nodes that this one is linked to. Older versions do not report it.
+    pub links: Option<u32>,
+    /// The live nodes that it is not linked to, by name.
+    pub unlinked: Vec<NodeId>,
 }
 
 /// Skips the entries that only a later version understands.

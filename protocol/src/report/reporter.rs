@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::{
     AttemptCounts, Attempts, LastError, NodeReport, RATE_WINDOW, REPORT_EVERY,
-    REPORT_EXCLUSIONS_MAX, REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX,
+    REPORT_EXCLUSIONS_MAX, REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX, REPORT_UNLINKED_MAX,
 };
-use crate::id::{Generation, QueueName};
+use crate::id::{Generation, NodeId, QueueName};
 use crate::obstacle::Exclusion;
 use crate::queue::queue_name;
 use crate::survey::JobScope;
@@ -30,6 +30,10 @@ pub struct Observed {
     pub quarantined: Vec<JobScope>,
     /// The jobs that its claims skip.
     pub exclusions: Vec<Exclusion>,
+    /// The number of nodes that it is linked to.
+    pub links: u32,
+    /// The live nodes that it is not linked to.
+    pub unlinked: Vec<NodeId>,
 }
 
 /// Builds the reports of one node.
@@ -68,8 +72,15 @@ impl Reporter {
     /// A report with rates is written even if it is unchanged, because readers let the rates of an old
     /// report decay.
     pub fn observe(&mut self, now: Instant, observed: Observed) -> Option<NodeReport> {
-        let Observed { generation, mut attempts, running, mut quarantined, mut exclusions } =
-            observed;
+        let Observed {
+            generation,
+            mut attempts,
+            running,
+            mut quarantined,
+            mut exclusions,
+            links,
+            mut unlinked,
+        } = observed;
         self.last_error = attempts.last_error.take().or(self.last_error.take());
         self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
         // Half of the shortest period is tolerated, because timers fire late.
@@ -86,6 +97,7 @@ impl Reporter {
         let window = now.saturating_since(self.periods[0].0).max(FIRST_REPORTS_EVERY);
         quarantined.truncate(REPORT_QUARANTINES_MAX);
         exclusions.truncate(REPORT_EXCLUSIONS_MAX);
+        unlinked.truncate(REPORT_UNLINKED_MAX);
         let report = NodeReport {
             version: self.version.clone(),
             lease_term_ms: micros(self.lease_term) / 1_000,
@@ -96,6 +108,8 @@ impl Reporter {
             quarantined,
             exclusions,
             last_error: self.last_error.clone(),
+            links: Some(links),
+            unlinked,
         };
         let is_stored = self.stored.as_ref().is_some_and(|it| it.0 == generation && it.1 == report);
         if is_stored && !has_rates {

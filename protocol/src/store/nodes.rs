@@ -117,6 +117,16 @@ pub struct NodeStatus {
     pub reported_ms: Option<u64>,
     /// The rates of the node's 64 busiest queues, sorted by name. Idle queues are omitted.
     pub queues: Vec<QueueRates>,
+    /// The number of nodes that it is linked to, which means that they reach each other directly. It
+    /// is `None` if the node has not reported that.
+    pub links: Option<u32>,
+    /// The live nodes with which it shares only the store: the first 32 by name.
+    #[serde(default)]
+    pub unlinked: Vec<NodeId>,
+    /// The node's lease term, if it has reported.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub lease_term: Option<Duration>,
     /// The jobs that the node does not start for now.
     #[doc(hidden)]
     #[serde(skip)]
@@ -142,7 +152,7 @@ pub enum NodeState {
     Alive,
     /// The node has failed to answer a probe, and may have crashed.
     Suspect,
-    /// The node has not renewed its lease for a whole term, or its peers have declared it dead.
+    /// The node has not renewed its lease for a whole term, or not since its peers declared it dead.
     Unreachable,
     /// The node is shutting down gracefully, or has been asked to.
     Draining,
@@ -245,6 +255,9 @@ impl NodeRow<'_> {
             last_error_ms,
             reported_ms,
             queues: queues.collect(),
+            links: report.links,
+            unlinked: report.unlinked,
+            lease_term: (report.lease_term_ms > 0).then_some(term),
             exclusions: if state == NodeState::Unreachable {
                 Vec::new()
             } else {

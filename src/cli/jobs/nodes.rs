@@ -7,6 +7,7 @@ use clap::Args;
 use meshwork::{NodeId, NodeState, NodeStatus};
 use meshwork_actors::admin::Admin;
 use meshwork_actors::runtime::clock::unix_ms;
+use meshwork_protocol::overview::linking;
 use serde_json::json;
 
 use crate::cli::database::{self, Fallible};
@@ -156,6 +157,9 @@ fn table(nodes: &[NodeStatus], now_ms: u64) -> String {
     push(&mut text, &table);
     for node in nodes.iter().filter(|node| !node.quarantined.is_empty()) {
         text += &format!("{} is quarantined for {}\n", node.node, node.quarantined.join(", "));
+    }
+    if linking::advice(nodes).is_some() {
+        text.extend(nodes.iter().filter_map(|it| linking::describe(it, nodes)).map(|it| it + "\n"));
     }
     text
 }

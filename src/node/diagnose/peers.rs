@@ -8,6 +8,8 @@ use futures_util::{StreamExt, stream};
 use meshwork_actors::transport::channel::Endpoint;
 use meshwork_actors::transport::links::LinkError;
 use meshwork_protocol::id::{Generation, NodeId, StoreId};
+use meshwork_protocol::overview::linking;
+use meshwork_protocol::store::{NodeState, NodeStatus};
 use meshwork_protocol::transport::handshake::Port;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 use meshwork_protocol::wire::stream::StreamError;
@@ -37,6 +39,23 @@ pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
     }
 }
 
+/// Describes the links that the running nodes have reported, and compares their lease terms with this
+/// node's, which no handshake does for unlinked nodes.
+fn links(config: &Config, nodes: &[NodeStatus]) -> Vec<Finding> {
+    let texts =
+        nodes.iter().filter_map(|it| linking::describe(it, nodes)).chain(linking::advice(nodes));
+    let own = config.lease_term;
+    let differs = nodes.iter().filter(|it| it.state != NodeState::Unreachable).find_map(|it| {
+        let term = it.lease_term.filter(|term| term.as_millis() != own.as_millis())?;
+        let text = format!(
+            "lease_term is {term:?} on `{}` but {own:?} on this node; use one value",
+            it.node
+        );
+        Some(Severity::Error.of("peers", text))
+    });
+    texts.map(|text| Severity::Ok.of("peers", text)).chain(differs).collect()
+}
+
 pub(super) async fn examine(
     config: &Config,
     checked: &Checked,
@@ -47,6 +66,8 @@ pub(super) async fn examine(
     let mut others: Vec<String> = of_leases.chain(config.seeds.clone()).collect();
     let own = checked.advertise.unwrap_or(checked.bind);
     leave_out_itself(&mut others, own).await;
+    let reported = known.as_ref().map(|it| links(config, &it.nodes)).unwrap_or_default();
+    let has_key = checked.keyring.sends_with().is_some();
     // No peer can have a store that is not there yet, and each will say so.
     let of_new = || MeshIdentity::new(&config.mesh_name, StoreId(0), config.virtual_nodes);
     let mesh = known.map_or_else(|| of_new().with_lease_term(config.lease_term), |it| it.mesh);
@@ -89,6 +110,8 @@ pub(super) async fn examine(
             ),
         ),
         Err(LinkError::Stream(error)) => Severity::Error.of("peers", format!("{address}: {error}")),
+        Err(error) if !has_key && config.seeds.is_empty() => Severity::Ok
+            .of("peers", format!("{address}: {error}; this node does not need to reach it")),
         Err(error) => Severity::Warning.of(
             "peers",
             format!(
@@ -99,14 +122,14 @@ pub(super) async fn examine(
     }
     };
     if config.seeds.is_empty() {
-        found.push(match others.len() {
-            0 => Severity::Ok.of("peers", "no seeds are set; the node starts a new mesh"),
-            _ => Severity::Warning.of(
-                "peers",
-                "no seeds are set, but other nodes use this store; add one of them as a seed",
-            ),
-        });
+        let text = if has_key {
+            "no seeds are set; the node finds other nodes through the store"
+        } else {
+            "no key and no seeds are set; the node works with other nodes through the store alone"
+        };
+        found.push(Severity::Ok.of("peers", text));
     }
+    found.extend(reported);
     found
         .extend(stream::iter(&others).map(judge).buffered(GREETINGS_MAX).collect::<Vec<_>>().await);
     found

@@ -5,7 +5,7 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
 #[cfg(feature = "postgres")]
 use meshwork_actors::store::postgres::{ConnectError, PostgresOptions, PostgresStore, ServerFacts};
-use meshwork_protocol::store::{LeaseRow, Leases};
+use meshwork_protocol::store::{LeaseRow, Leases, ListNodes, NodeStatus};
 use meshwork_protocol::wire::datagram::MeshIdentity;
 
 use super::finding::{Finding, Severity};
@@ -41,6 +41,7 @@ fn unmigrated(version: i64) -> String {
 pub(super) struct Known {
     pub(super) mesh: MeshIdentity,
     pub(super) leases: Vec<LeaseRow>,
+    pub(super) nodes: Vec<NodeStatus>,
 }
 
 pub(super) async fn examine(config: &Config, found: &mut Vec<Finding>) -> Option<Known> {
@@ -74,8 +75,9 @@ async fn read(
             // To ask whose it is would make it this mesh's, if it is nobody's yet.
             return Ok(None);
         }
+        let nodes = store.call(ListNodes).await.map_err(|e| e.to_string())?;
         let mesh = start::identify(&store, config).await;
-        mesh.map(|mesh| Some(Known { mesh, leases })).map_err(|e| e.to_string())
+        mesh.map(|mesh| Some(Known { mesh, leases, nodes })).map_err(|e| e.to_string())
     };
     let known = known.await;
     if !matches!(config.store.0, Kind::Shared(_)) {
@@ -160,7 +162,7 @@ async fn postgres(
     read(config, opened, found).await.or_else(|| {
         let mesh = MeshIdentity::new(&config.mesh_name, facts.store_id?, config.virtual_nodes);
         let mesh = mesh.with_lease_term(config.lease_term).with_version(config.wire_version);
-        Some(Known { mesh, leases: Vec::new() })
+        Some(Known { mesh, leases: Vec::new(), nodes: Vec::new() })
     })
 }
 

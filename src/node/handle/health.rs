@@ -75,26 +75,29 @@ pub(super) async fn liveness(
     HealthReport::from_iter([HealthCheck { name: "arbiters", ok, reason }])
 }
 
-/// Returns whether the `mesh` check of readiness passes, and why.
+/// Returns the reason of the `mesh` check of readiness, which always passes: a node needs no peer.
 pub(super) fn membership(
     is_isolated: bool,
+    has_unlinked: bool,
     seeding: &Seeding,
     seeds: usize,
-) -> (bool, &'static str) {
+) -> &'static str {
     if is_isolated {
-        (true, "no other node responds, but this node can still fetch and run jobs from the store")
+        "no other node responds, but this node can still fetch and run jobs from the store"
+    } else if has_unlinked {
+        "the node shares only the store with some other nodes"
     } else if seeding.joining.joined {
-        (true, "joined the mesh")
+        "joined the mesh"
     } else if seeds == 0 || seeding.is_own_seed {
-        (true, "the node runs alone because it was given no seed other than itself")
+        "the node knows no other node, and was given no seed other than itself"
     } else {
-        (false, "no seed has answered yet; see the log for the reason")
+        "no seed has answered yet, so the node works through the store; see the log for the reason"
     }
 }
 
 /// Probes the store and the `work` arbiter, and reports them after the result of [`membership`].
 pub(super) async fn readiness(
-    mesh: (bool, &'static str),
+    mesh: &'static str,
     store: &StoreHandle,
     identity: &Identity,
     work: &ArbiterHandle,
@@ -117,7 +120,7 @@ pub(super) async fn readiness(
         Ok(Err(_)) => (false, "the store request failed; see the log for the reason"),
         Err(_) => (false, "the store is not responding"),
     };
-    let checks = [("mesh", mesh), ("store", store), ("running", running)].into_iter();
+    let checks = [("mesh", (true, mesh)), ("store", store), ("running", running)].into_iter();
     checks.map(|(name, (ok, reason))| HealthCheck { name, ok, reason: reason.into() }).collect()
 }
 

@@ -193,15 +193,15 @@ impl Mesh {
             let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
             Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
         };
-        let (me, table, metrics) =
-            (identity.node.clone(), wired.table.clone(), wired.metrics.clone());
+        let (me, table, metrics) = (identity.clone(), wired.table.clone(), wired.metrics.clone());
         let overviews = Overviews::new(store.clone(), move || {
             let table = table.load();
-            let members = table.members.iter();
+            let links = me.links();
+            let members = table.members.iter().filter(|it| !links.is_unlinked(&it.id));
             let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
             let unanswered_ms =
                 metrics.unanswered().map_or(0, |at| at.elapsed().as_millis() as u64);
-            Viewpoint { node: Some(me.clone()), members: members.collect(), unanswered_ms }
+            Viewpoint { node: Some(me.node.clone()), members: members.collect(), unanswered_ms }
         });
         let history = Recorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
         let record = history.clone().run(overviews.clone(), wired.ring.clone());
@@ -345,6 +345,10 @@ impl Mesh {
     }
 
     /// For what asks it beside the node.
+    pub(super) fn is_unlinked_from(&self, node: &NodeId) -> bool {
+        self.0.identity.links().is_unlinked(node)
+    }
+
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
     }
@@ -952,6 +956,9 @@ impl Mesh {
     }
 
     /// Returns a snapshot of the mesh's members as this node sees them.
+    ///
+    /// This is the view of gossip. A node that shares only the store with this one is missing, or shows
+    /// as dead after a partition. [`nodes`](Self::nodes) lists every node.
     pub fn members(&self) -> Arc<MemberTable> {
         self.0.wired.table.load_full()
     }
@@ -1124,16 +1131,17 @@ impl Mesh {
     ///
     /// The node is ready if all of these conditions hold:
     ///
-    /// - It has joined its mesh, or has no seeds other than itself.
     /// - Its store responds within 2 s, and its lease is valid.
     /// - It is not shutting down, and the thread that accepts jobs responds within 2 s.
     ///
-    /// A node that later loses contact with all other members stays ready, because it may be the
-    /// last working node. The report mentions the isolation.
+    /// A node that reaches no other node is ready, because it works through the store. The report
+    /// describes its links.
     pub async fn readiness(&self) -> HealthReport {
         let mut seeding = self.0.wired.seeding.borrow().clone();
         seeding.joining.joined |= self.members().members.len() > 1;
-        let mesh = health::membership(self.health().is_isolated, &seeding, self.0.seeds);
+        let has_unlinked = !self.0.identity.links().is_complete();
+        let mesh =
+            health::membership(self.health().is_isolated, has_unlinked, &seeding, self.0.seeds);
         let Inner { store, identity, arbiters, shutdown, .. } = &*self.0;
         health::readiness(mesh, store, identity, &arbiters[1].1, shutdown).await
     }

@@ -32,7 +32,9 @@ impl Mesh {
         let mut nodes = self.admin().nodes().await?;
         let members = self.members();
         for node in &mut nodes {
-            if let Some(member) = members.get(&node.node) {
+            if let Some(member) = members.get(&node.node)
+                && !self.is_unlinked_from(&node.node)
+            {
                 node.apply_gossip(member);
             }
         }

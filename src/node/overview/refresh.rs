@@ -190,7 +190,6 @@ impl Refresher {
         let count_error = self.count_error.as_ref().filter(|_| is_outdated).map(|(error, _)| error);
         facts.error = self.read_error.as_ref().or(count_error).cloned();
         let view = (shared.view)();
-        facts.observe(&view);
         let overview = Arc::new(compose(facts, &view));
         facts.onsets = onsets(&overview);
         let published =

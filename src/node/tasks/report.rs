@@ -14,7 +14,8 @@ use crate::wiring::node::ReportRecipients;
 
 /// Runs until the store has stopped.
 pub(crate) async fn publish(lease_term: Duration, recipients: ReportRecipients) {
-    let ReportRecipients { write, quarantined, exclusions, identity, load, metrics } = recipients;
+    let ReportRecipients { write, quarantined, exclusions, identity, table, load, metrics } =
+        recipients;
     let mut reporter = Reporter::new(env!("CARGO_PKG_VERSION"), lease_term, Clock.now());
     loop {
         let quarantined = match metrics.quarantines.value() {
@@ -27,7 +28,16 @@ pub(crate) async fn publish(lease_term: Duration, recipients: ReportRecipients) 
         // The load also counts the jobs that are started ahead and wait for a slot.
         let running = load.load().running.min(identity.slots);
         let attempts = std::mem::take(&mut *metrics.attempts());
-        let observed = Observed { generation, attempts, running, quarantined, exclusions };
+        let known = identity.links();
+        let unlinked: Vec<_> = known.unlinked().map(|(node, _)| node.clone()).collect();
+        metrics.nodes_unlinked.set(unlinked.len() as u64);
+        let members = table.load_full();
+        let links = members
+            .present()
+            .filter(|it| it.id != owner.node && !known.is_unlinked(&it.id))
+            .count() as u32;
+        let observed =
+            Observed { generation, links, unlinked, attempts, running, quarantined, exclusions };
         if let Some(report) = reporter.observe(Clock.now(), observed) {
             match write.call(WriteReport { owner, report: report.to_json() }).await {
                 Ok(()) => reporter.written(generation, report),

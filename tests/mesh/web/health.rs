@@ -45,7 +45,7 @@ async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
     let seed = service.local_addr().unwrap().to_string();
     let mesh = Mesh::builder("a").seed(seed).start().await.unwrap();
     let page = serve(&mesh);
-    says(&page, "/readyz", 503, "no seed has answered").await;
+    says(&page, "/readyz", 200, "no seed has answered").await;
     let relay = async {
         loop {
             let (mut from, _) = service.accept().await.unwrap();
@@ -62,7 +62,7 @@ async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
 }
 
 #[actix::test]
-async fn a_node_is_ready_from_its_join_until_it_drains() {
+async fn a_node_is_ready_from_its_start_until_it_drains() {
     static RELEASE: Notify = Notify::const_new();
     let hold = async |_: Script| {
         RELEASE.notified().await;
@@ -72,7 +72,7 @@ async fn a_node_is_ready_from_its_join_until_it_drains() {
     let node = |name| Mesh::builder(name).store(Store::sqlite(folder.path().join("jobs.db")));
     let mesh = node("a").seed("127.0.0.1:1").job(hold).start().await.unwrap();
     let page = serve(&mesh);
-    says(&page, "/readyz", 503, "no seed has answered").await;
+    says(&page, "/readyz", 200, "no seed has answered").await;
     let _other = node("b").seed(mesh.gossip_addr().to_string()).start().await.unwrap();
     says(&page, "/readyz", 200, "joined").await;
     mesh.enqueue(Enqueue::new(&Script(None, 0))).await.unwrap();

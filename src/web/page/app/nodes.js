@@ -52,6 +52,11 @@ function figures({ attention, served_by }) {
 }
 
 /** @param {Node} node */
+function linking({ links, unlinked = [] }) {
+  return [links == null ? "–" : whole(links), unlinked.length > 0 && h("p", null, h("small", null, `not to ${unlinked.join(", ")}`))];
+}
+
+/** @param {Node} node */
 function trouble({ node, quarantined, last_error }) {
   if (quarantined.length === 0 && !last_error) return null;
   return [
@@ -69,7 +74,8 @@ export function NodeSummary({ overview }) {
   const rows = [...nodes].sort((a, b) => isWell(a) - isWell(b)).slice(0, SUMMARY_MAX);
   const tools = h("a", { href: href("nodes") }, rows.length < nodes.length ? `All ${whole(nodes.length)} nodes` : "Details");
   return h(Card, { id: "node-summary", title: "Nodes", tools },
-    table({ label: "Nodes", columns: figures(overview), rows, key: (it) => it.node, empty: NO_NODES }));
+    table({ label: "Nodes", columns: figures(overview), rows, key: (it) => it.node, empty: NO_NODES }),
+    overview.link_advice && h("small", null, "Some nodes are not linked, and share only the database."));
 }
 
 /** @param {{ overview: Overview }} props */
@@ -93,6 +99,7 @@ export function NodesView({ route: { params } }) {
     /** @type {(Column<Node> | false)[]} */
     const columns = [
       ...figures(overview),
+      overview.nodes.length > 1 && { title: "Links", cell: linking },
       { title: "Version", cell: (it) => it.version ?? "–" },
       { title: "Reported", cell: (it) => time(it.reported_ms) },
       { title: "Latest error", class: "wide", cell: trouble },
@@ -101,6 +108,7 @@ export function NodesView({ route: { params } }) {
     const cards = [
       h(Card, { key: "nodes", id: "node-list", title: "Nodes" },
         table({ label: "Nodes", columns, rows: overview.nodes, key: (it) => it.node, isMarked: (it) => it.node === params.node, empty: NO_NODES }),
+        overview.link_advice && h("p", null, overview.link_advice),
         h("small", null, "Each row has one node's own figures. Rates cover the last minute. A node reports only when its figures change.")),
       h(Store, { key: "store", overview }),
     ];

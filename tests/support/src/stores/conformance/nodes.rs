@@ -26,6 +26,8 @@ fn report() -> NodeReport {
             JobScope::new(handler("digest"), "acme".parse().ok()),
         ],
         exclusions: vec![(Excluded::Queue(None), Obstacle::QueueCap)],
+        links: Some(1),
+        unlinked: vec!["b".parse().unwrap()],
         last_error: Some(LastError { at_ms: 7, text: "mail: meshwork.jobs \0 é'".into() }),
     }
 }
@@ -48,11 +50,12 @@ pub(super) async fn a_node_is_listed_with_its_latest_report(t: Subject) {
         "succeeded_per_s": 20.0, "failed_per_s": 4.0, "quarantined": ["mail", "digest (tenant acme)"],
         "last_error": "mail: meshwork.jobs \0 é'", "last_error_ms": 7, "reported_ms": START_MS + 5_000,
         "queues": [{ "queue": "o'hara", "succeeded_per_s": 10.0, "failed_per_s": 2.0 }],
+        "links": 1, "unlinked": ["b"],
     });
     let silent = json!({
         "node": "b", "generation": 1, "state": "alive", "version": null, "slots": 2, "running": 0,
         "succeeded_per_s": 0.0, "failed_per_s": 0.0, "quarantined": [], "last_error": null,
-        "last_error_ms": null, "reported_ms": null, "queues": [],
+        "last_error_ms": null, "reported_ms": null, "queues": [], "links": null, "unlinked": [],
     });
     let expected = [reported, silent];
     assert_eq!(list(&t, |node| json!(node)).await, expected);

@@ -1,0 +1,50 @@
+//! Describes the links between nodes, for the overview, `doctor` and `meshwork nodes`.
+
+use crate::id::NodeId;
+use crate::report::REPORT_UNLINKED_MAX;
+use crate::store::nodes::{NodeState, NodeStatus};
+
+const ADVICE: &str = "Some nodes share only the database. Every feature works between them. Linking \
+    would add work stealing, direct calls to actors, faster detection of crashes and fewer queries. \
+    To link nodes, give them the same key, and addresses at which they reach each other over UDP and TCP.";
+
+fn is_live(node: &NodeStatus) -> bool {
+    node.state != NodeState::Unreachable
+}
+
+/// Returns the live nodes that `node` is not linked to. A report lags behind arrivals and departures,
+/// so that of either side counts.
+pub fn unlinked(node: &NodeStatus, all: &[NodeStatus]) -> Vec<NodeId> {
+    let names = |one: &NodeStatus, other: &NodeStatus| one.unlinked.contains(&other.node);
+    let live = all.iter().filter(|it| is_live(node) && is_live(it));
+    let apart = live.filter(|it| names(node, it) || names(it, node));
+    apart.take(REPORT_UNLINKED_MAX).map(|it| it.node.clone()).collect()
+}
+
+/// Describes the links of a live node that has reported them, unless it is the only node.
+pub fn describe(node: &NodeStatus, all: &[NodeStatus]) -> Option<String> {
+    let others = all.iter().filter(|it| is_live(it) && it.node != node.node).count();
+    let apart = unlinked(node, all);
+    let links = node.links.filter(|_| is_live(node) && others > 0)? as usize;
+    let links = links.min(others.saturating_sub(apart.len()));
+    let text = format!("`{}` is linked to {links} of {others} other nodes", node.node);
+    let names: Vec<&str> = apart.iter().map(NodeId::as_str).collect();
+    Some(if names.is_empty() { text } else { format!("{text}; not to {}", names.join(", ")) })
+}
+
+/// Explains what linking would gain, if some live nodes are unlinked.
+pub fn advice(all: &[NodeStatus]) -> Option<String> {
+    if all.iter().all(|it| it.unlinked.is_empty() || unlinked(it, all).is_empty()) {
+        return None;
+    }
+    // Only linked nodes compare their settings, in the handshake.
+    let terms =
+        || all.iter().filter(|it| is_live(it)).filter_map(|it| Some((it.lease_term?, &it.node)));
+    Some(match terms().min().zip(terms().max()) {
+        Some(((short, one), (long, other))) if short < long => format!(
+            "Warning: lease_term is {short:?} on {one} but {long:?} on {other}, so {one} may take over \
+             jobs that still run. Use one value. {ADVICE}"
+        ),
+        _ => ADVICE.into(),
+    })
+}
