@@ -257,6 +257,13 @@ impl Poller {
         self.news.take().unwrap_or_default()
     }
 
+    /// Keeps the report of a due job for the next claim, or for a wake if the node has no room.
+    pub(crate) fn keep_report(&mut self, news: News) {
+        if news.has_job {
+            self.changed(None).has_job = true;
+        }
+    }
+
     /// The node has no room for a claim that is due.
     pub(crate) fn decline(&mut self, now: Instant, news: News, roles: &Roles) {
         if news.has_job || news.is_probe || self.window.is_some() {

@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn failing_kind_is_claimed_now_and_then_until_it_succeeds() {
-        let (mut it, spec) = (Streaks::default(), job(1, 0).spec);
+        let (mut it, spec) = (Streaks::default(), job(1).spec);
         for _ in 0..STREAK_FAILURES {
             assert!(it.begin_claim(at_ms(0)).is_empty());
             it.record(&spec, true);

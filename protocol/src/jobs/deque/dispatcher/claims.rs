@@ -278,6 +278,10 @@ impl Dispatcher {
             true => Fill::Full,
         };
         let is_empty = self.poller.claimed(now, claim.news, (&jobs, fill), &self.roles);
+        if fill != Fill::Short && !self.unlinked.is_empty() {
+            // The reported job may still be in the store, and the peers have not heard of it.
+            self.poller.keep_report(claim.news);
+        }
         let excluded = (claim.has_exclusions, leaves_jobs);
         self.poller.wake_for_excluded(now, (claim.news, got), excluded, &self.roles);
         let may_overflow = fill == Fill::Short && !leaves_jobs;
