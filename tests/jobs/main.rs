@@ -25,6 +25,7 @@ mod passes;
 mod periodic;
 mod queues;
 mod rewinds;
+mod runtimes;
 mod search;
 mod singletons;
 mod steps;

@@ -13,10 +13,11 @@ mod jobs;
 use std::error::Error;
 use std::net::TcpListener;
 
+use actix_web::dev::Service;
 use actix_web::error::{ErrorBadRequest, ErrorInternalServerError};
 use actix_web::{App, HttpServer, post, web};
 use meshwork::prelude::*;
-use meshwork::{CatchUp, Client, Schedule};
+use meshwork::{AppRuntime, CatchUp, Client, Schedule};
 use sqlx::PgPool;
 
 use crate::jobs::{Fulfil, Revenue};
@@ -59,13 +60,17 @@ async fn serve(url: &str, address: &str) -> Result<(), Box<dyn Error>> {
 
     let listener = TcpListener::bind(address)?;
     println!("listening on {}", listener.local_addr()?);
-    let pool = web::Data::new(pool);
-    HttpServer::new(move || App::new().app_data(pool.clone()).service(place_order))
-        .listen(listener)?
-        .run()
-        .await?;
-    mesh.shutdown(mesh.drain_limit()).await;
-    Ok(())
+    let (pool, runtime) = (web::Data::new(pool), AppRuntime::current());
+    let server = HttpServer::new(move || {
+        let runtime = runtime.clone();
+        let app = App::new().app_data(pool.clone()).service(place_order);
+        // Jobs may still use the connections that requests have opened after the server has stopped.
+        app.wrap_fn(move |request, next| runtime.enter(next.call(request)))
+    });
+    let server = server.listen(listener)?.disable_signals().run();
+    let handle = server.handle();
+    let (served, _) = mesh.serve(server, move || handle.stop(true), mesh.drain_limit()).await?;
+    Ok(served.unwrap_or(Ok(()))?)
 }
 
 /// Stores an order and its job in one transaction, so that neither can exist without the other.

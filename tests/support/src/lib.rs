@@ -17,6 +17,7 @@ pub mod client;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod harness;
 pub mod manual;
+pub mod network;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod passes;
 pub mod ports;
