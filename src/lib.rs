@@ -118,6 +118,8 @@ mod job_pages {
     struct Enqueueing;
     #[doc = include_str!("../docs/jobs/retries.md")]
     struct Retries;
+    #[doc = include_str!("../docs/jobs/runtimes.md")]
+    struct Runtimes;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/idempotency.md")]
     struct Idempotency;
