@@ -135,6 +135,8 @@ mod job_pages {
     struct TestingFlows;
     #[doc = include_str!("../docs/operating/managing-jobs.md")]
     struct ManagingJobs;
+    #[doc = include_str!("../docs/operating/starting.md")]
+    struct Starting;
     #[doc = include_str!("../docs/operating/hosting.md")]
     struct Hosting;
     #[doc = include_str!("../docs/operating/history.md")]

@@ -6,7 +6,7 @@ metadata:
   labels: {app.kubernetes.io/name: meshwork}
 spec:
   clusterIP: None
-  # A node is not ready until it has joined, so the first pods must find each other before that.
+  # Lets the first pods find each other before their readiness probes have passed.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: meshwork}
   ports:

@@ -41,12 +41,16 @@ impl Connection {
         may_upgrade: bool,
         wait: Duration,
     ) -> Result<Self, StoreError> {
-        let (opened, handle) = oneshot::channel();
+        let (mut opened, handle) = oneshot::channel();
         let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
         let (is_closing, mut closing) = watch::channel(false);
         let serve = async move || {
             let is_own = !matches!(store.0, StoreKind::Shared(_));
-            let store = match start(store.0, may_upgrade, wait).await {
+            let started = tokio::select! {
+                started = start(store.0, may_upgrade, wait) => started,
+                () = opened.closed() => return,
+            };
+            let store = match started {
                 Ok(store) => store,
                 Err(error) => return drop(opened.send(Err(error))),
             };

@@ -113,7 +113,7 @@ fn methods(builder: &str) -> BTreeSet<String> {
 
 #[test]
 fn each_method_of_the_builder_is_a_setting_or_says_why_not() {
-    let settings = Setting::all().iter().map(method).filter(|method| *method != "id");
+    let settings = Setting::all().iter().map(method);
     // The same options, for one of the tenants.
     let named = settings.chain(["tenant"]).chain(NO_SETTINGS.map(|(method, _)| method));
     let named: BTreeSet<String> = named.map(Into::into).collect();

@@ -344,11 +344,11 @@ impl Mesh {
         }
     }
 
-    /// For what asks it beside the node.
     pub(super) fn is_unlinked_from(&self, node: &NodeId) -> bool {
         self.0.identity.links().is_unlinked(node)
     }
 
+    /// For what asks it beside the node.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
     }

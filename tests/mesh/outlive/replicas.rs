@@ -121,12 +121,12 @@ async fn a_node_is_idle_once_only_later_and_paused_jobs_are_left() {
     let mesh = Mesh::on(Store::memory()).job(chain).start().await.unwrap();
     let one = || Enqueue::new(&Chain(0));
     mesh.pause_queue("paused").await.unwrap();
-    let later = one().delay(Duration::from_secs(3_600));
+    let later = one().run_after(Duration::from_secs(3_600));
     mesh.enqueue_all([Enqueue::new(&Chain(99)), later, one().queue("paused")]).await.unwrap();
     within(mesh.idle()).await;
     assert_eq!(mesh.metrics().jobs_started, 100);
 
-    mesh.enqueue(one().delay(Duration::from_secs(1))).await.unwrap();
+    mesh.enqueue(one().run_after(Duration::from_secs(1))).await.unwrap();
     let worker = mesh.clone();
     let idle = tokio::spawn(async move { worker.idle_for(Duration::from_secs(60)).await });
     within(idle).await.unwrap();
