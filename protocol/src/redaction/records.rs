@@ -112,6 +112,7 @@ classify! { FoundJob:
         accepted_ms, due_ms, finished_ms, node,
     ),
     error => error(),
+    waiting => error(),
     arguments_preview => preview(handler.as_str()),
     options => options(handler.as_str()),
 }

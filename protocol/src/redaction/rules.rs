@@ -73,6 +73,9 @@ impl Redaction {
             accepted_before_ms: _,
             halted: _,
             version: _,
+            waits_for: _,
+            unique: _,
+            metadata,
             states: _,
             error: _,
             ignores_quotes,
@@ -81,6 +84,9 @@ impl Redaction {
         *ignores_quotes = self.is_active();
         if arguments.is_some() && self.is_active() {
             return Err("arguments");
+        }
+        if metadata.as_ref().is_some_and(|(key, _)| self.may_hide(Part::Metadata, key)) {
+            return Err("metadata");
         }
         Ok(())
     }

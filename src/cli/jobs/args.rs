@@ -11,6 +11,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use meshwork::{JobId, JobQuery, JobState, JobStatus, QueueName, Tenant, parse_duration};
 use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::store::search::WaitFilter;
 
 use crate::cli::database::Database;
 use crate::cli::jobs::flags::JobFlags;
@@ -123,7 +124,7 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
 )]
 pub(crate) struct JobsArgs {
     /// Id of the job to show
-    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "since", "older_than", "limit"])]
+    #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
     /// Only jobs with this routing key
@@ -140,6 +141,18 @@ pub(crate) struct JobsArgs {
     /// handler and queue
     #[arg(long, value_name = "STATUS", value_delimiter = ',', conflicts_with = "state")]
     pub(crate) status: Vec<JobStatus>,
+
+    /// Only jobs with this unique key
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) unique: Option<String>,
+
+    /// Only jobs whose metadata has this entry
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_entry)]
+    pub(crate) metadata: Option<(String, String)>,
+
+    /// Only flows that wait for this: any, sleep, signal, 'signal NAME', children or 'children STEP'
+    #[arg(long, value_name = "EVENT", value_parser = parse_wait)]
+    pub(crate) waits_for: Option<String>,
 
     /// Only halted flows, which wait for an operator
     #[arg(long)]
@@ -163,6 +176,15 @@ pub(crate) struct JobsArgs {
 
     #[command(flatten)]
     pub(crate) store: StoreArgs,
+}
+
+fn parse_entry(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as order=1042")?;
+    Ok((key.into(), value.into()))
+}
+
+fn parse_wait(text: &str) -> Result<String, &'static str> {
+    WaitFilter::parse(text).map(|_| text.into())
 }
 
 /// Whose jobs.

@@ -52,6 +52,9 @@ async fn list(admin: Admin<'_>, args: &JobsArgs) -> Fallible<ExitCode> {
     query.statuses.clone_from(&args.status);
     query.halted = args.halted;
     query.key.clone_from(&args.key);
+    query.unique.clone_from(&args.unique);
+    query.metadata.clone_from(&args.metadata);
+    query.waits_for.clone_from(&args.waits_for);
     query.accepted_from_ms = args.since.map(|past| past.unix_ms(now_ms));
     query.accepted_before_ms = args.older_than.map(|past| past.unix_ms(now_ms));
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };

@@ -3,7 +3,7 @@
 use meshwork_protocol::limits::KEY_BYTES_MAX;
 use meshwork_protocol::redaction::Redaction;
 use meshwork_protocol::store::limits::NUMBER_MAX;
-use meshwork_protocol::store::search::GroupId;
+use meshwork_protocol::store::search::{GroupId, WaitFilter};
 use meshwork_protocol::store::{JobQuery, JobStatus};
 
 use super::fields::Fields;
@@ -22,6 +22,9 @@ pub(super) const FILTER: &[&str] = &[
     "accepted_before_ms",
     "halted",
     "version",
+    "waits_for",
+    "unique",
+    "metadata",
 ];
 
 pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, Refusal> {
@@ -38,6 +41,17 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
     query.halted = fields.flag("halted")?;
     query.version = fields.number("version", 0..=u32::MAX)?;
+    query.unique = short_text(fields, "unique")?;
+    query.waits_for = short_text(fields, "waits_for")?;
+    if let Some(text) = &query.waits_for {
+        WaitFilter::parse(text).map_err(|error| fields.bad("waits_for", error))?;
+    }
+    if let Some(entry) = fields.text::<String>("metadata")? {
+        let (key, value) = entry
+            .split_once('=')
+            .ok_or_else(|| fields.bad("metadata", "expected KEY=VALUE, such as order=1042"))?;
+        query.metadata = Some((key.into(), value.into()));
+    }
     redaction.restrict(&mut query).map_err(|name| {
         let reason = format!(
             "this server redacts {name}, and a search would reveal them; filter by tenant, key or \

@@ -13,12 +13,14 @@
 //! | `$22` | a pattern for the part of an error that may be searched |
 //! | `$23` | the time after which a step excludes its job |
 //! | `$24`, `$25` | the least delay of a halted flow if only those match, and the version |
+//! | `$26` to `$28` | the unique key, and the key and value of metadata |
+//! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::limits::HALT_HORIZON;
 use meshwork_protocol::store::search::{
-    Hit, Horizon, Needle, Place, Scanned, Source, before_quotes_pattern, preview,
+    Hit, Horizon, Needle, Place, Scanned, Source, before_quotes_pattern, preview, suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -46,7 +48,8 @@ macro_rules! hit_columns {
             ", coalesce(j.queue, 'default'), s.due_by, c.unix_ms,
             (SELECT n.id FROM meshwork.nodes n WHERE n.seq = ", failed_on!(), "),
             CASE WHEN ", $has_preview, "
-                THEN decode(replace(left(j.arguments, 200), chr(92), repeat(chr(92), 2)), 'escape') END"
+                THEN decode(replace(left(j.arguments, 200), chr(92), repeat(chr(92), 2)), 'escape') END,
+            CASE WHEN s.state = {SCHEDULED} THEN s.error END"
         )
     };
 }
@@ -63,9 +66,11 @@ macro_rules! scan {
                     SELECT ", $seq, " AS place, ", $lane, " AS lane, (", $rank, ")::integer AS rank, j.seq AS accepted,
                         s.id, s.state, s.started, s.attempts, s.due_by, s.due_ms, s.finished_ms, s.owner, s.error,
                         s.tenant, j.priority, j.handler, j.queue, j.key, j.max_attempts, j.enqueued_ms,
-                        s.has_steps, s.run, s.fresh_run, s.version,
+                        s.has_steps, s.run, s.fresh_run, s.version, s.unique_key,
+                        CASE WHEN $27 IS NOT NULL THEN j.metadata END AS metadata,
                         CASE WHEN $21 OR $19 IS NOT NULL THEN j.arguments END AS arguments,
                         coalesce(octet_length(s.error), 0)
+                            + CASE WHEN $27 IS NULL THEN 0 ELSE coalesce(octet_length(j.metadata), 0) END
                             + CASE WHEN $19 IS NULL THEN 0 ELSE coalesce(octet_length(j.arguments), 0) END AS size
                     FROM ", $tables, " LIMIT $1
                 ) e WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)
@@ -93,6 +98,10 @@ macro_rules! scan {
                         AND ($24 IS NULL OR s.state = {FAILED} AND s.due_ms > (SELECT steady_ms FROM c) + $24)
                         AND ($25 IS NULL OR s.has_steps AND coalesce(s.version, 0) = $25 AND (s.run > coalesce(s.fresh_run, 1)
                             OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id OFFSET 0)))
+                        AND ($26 IS NULL OR s.unique_key = $26) AND ($27 IS NULL OR s.metadata::json ->> $27 = $28)
+                        AND ($29 IS NULL OR s.state = {SCHEDULED} AND s.error ^@ ANY (string_to_array($29, chr(10))))
+                        AND ($30 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
+                            AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $30) > 0 OFFSET 0))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3
@@ -209,6 +218,31 @@ const QUEUED: &str = scan!(
         )"
     )
 );
+/// Steps from one pair of a handler and a tenant to the next. A pair without the key yields its last job,
+/// which does not match but carries the place.
+const KEYED: &str = scan!(
+    "s.seq",
+    "s.unique_of",
+    "0",
+    by_state!(
+        "(
+            WITH RECURSIVE pairs AS (
+                SELECT $4 AS unique_of, $6 COLLATE \"C\" AS tenant, NULL::uuid AS id
+                UNION ALL SELECT n.* FROM pairs p CROSS JOIN LATERAL (
+                    SELECT k.unique_of, k.tenant, k.id FROM meshwork.job_states k
+                    WHERE k.unique_key IS NOT NULL AND k.state IN ({UNFINISHED}) AND (k.unique_of, k.tenant) < (p.unique_of, p.tenant)
+                    ORDER BY k.unique_of DESC, k.tenant DESC LIMIT 1
+                ) n
+            )
+            SELECT s.* FROM pairs p CROSS JOIN LATERAL (
+                SELECT * FROM meshwork.job_states WHERE id = coalesce((
+                    SELECT k.id FROM meshwork.job_states k
+                    WHERE k.unique_of = p.unique_of AND k.tenant = p.tenant AND k.unique_key = $26 AND k.state IN ({UNFINISHED})
+                ), p.id) OFFSET 0
+            ) s WHERE p.id IS NOT NULL LIMIT $1
+        ) s"
+    )
+);
 
 /// Describes the jobs whose `id` is in `$ids`, which is `u`.
 macro_rules! describe {
@@ -257,6 +291,7 @@ fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
         due_ms: u64::try_from(due_ms).unwrap_or(0),
         failed_on: row.try_get::<_, Option<&str>>(rest + 3)?.map(NodeId::new).transpose()?,
         preview: row.try_get::<_, Option<&[u8]>>(rest + 4)?.map(preview),
+        waiting: suspension(JobState::Scheduled, row.try_get(rest + 5)?).map(String::from),
     })
 }
 
@@ -268,13 +303,15 @@ fn bits<const N: usize>(flags: [bool; N]) -> i32 {
 fn query(scan: &Scan) -> Step<'static> {
     let Scan { query, from, .. } = scan;
     let (sql, seq) = match from.source {
-        Source::Accepted => (ACCEPTED, from.seq),
+        Source::Accepted | Source::Finished => (ACCEPTED, from.seq),
         Source::SetAside if scan.is_oldest_first => (SET_ASIDE_OLDEST_FIRST, from.seq_ascending()),
         Source::SetAside => (SET_ASIDE, from.seq),
         Source::Later => (LATER, from.seq),
         Source::Queued => (QUEUED, from.seq),
         Source::Held => (HELD, from.seq),
+        Source::Keyed => (KEYED, from.seq),
     };
+    let wait = query.wait_filter();
     let pattern = |text: Option<&str>| Needle::new(text).map(|needle| needle.pattern());
     step!(
         sql,
@@ -303,6 +340,11 @@ fn query(scan: &Scan) -> Step<'static> {
         scan.steps_until_ms,
         query.halted.then_some(HALT_HORIZON.as_millis() as i64),
         query.version.map(i64::from),
+        query.unique.as_deref().map(|key| text(key).into_owned()),
+        query.metadata.as_ref().map(|(key, _)| text(key).into_owned()),
+        query.metadata.as_ref().map(|(_, value)| text(value).into_owned()),
+        wait.as_ref().map(|it| it.reasons.join("\n")),
+        wait.and_then(|it| it.source),
     )
 }
 

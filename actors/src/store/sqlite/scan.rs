@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
 use meshwork_protocol::store::search::{
-    Body, Head, Hit, Horizon, Place, Scanner, Source, flow_version, preview,
+    Body, Head, Hit, Horizon, Place, Scanner, Source, flow_version, preview, suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -81,6 +82,26 @@ pub(super) const QUEUED: [&str; 4] = [
         ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC"
     ),
 ];
+/// The next pair of a handler and a tenant that has unique keys. A comparison of rows would step over
+/// all entries of the previous pair.
+const NEXT_KEYS: &str = "
+    SELECT * FROM (
+        SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
+        WHERE unique_key IS NOT NULL AND state IN (0, 1, 2, 3, 5) AND unique_of = ?1 AND tenant < ?2
+        ORDER BY tenant DESC LIMIT 1
+    ) UNION ALL SELECT * FROM (
+        SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
+        WHERE unique_key IS NOT NULL AND state IN (0, 1, 2, 3, 5) AND unique_of < ?1
+        ORDER BY unique_of DESC, tenant DESC LIMIT 1
+    )";
+/// Like `entries!`, with the handler of the key as the lane.
+const KEYED: &str = "
+    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error
+    FROM job_states s INDEXED BY unique_keys CROSS JOIN handlers h ON h.seq = +s.handler
+    WHERE s.state IN (0, 1, 2, 3, 5) AND s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3";
+const AWAITS: &str = "
+    SELECT coalesce(group_concat(awaits, char(10)), '') FROM meshwork_steps INDEXED BY meshwork_open_waits
+    WHERE job = ?1 AND awaits IS NOT NULL";
 const LANES: &str = "
     SELECT seq FROM handlers WHERE seq <= ?1 AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR queue = ?3)
     ORDER BY seq DESC";
@@ -90,7 +111,7 @@ pub(super) const BODY: &str = "
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
             SELECT n.id FROM attempt_errors e CROSS JOIN nodes n ON n.seq = e.node
             WHERE e.seq = s.seq ORDER BY e.token DESC LIMIT 1
-        ), j.arguments
+        ), j.arguments, s.unique_key, j.metadata
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
 const STEPS_AFTER: &str =
@@ -143,6 +164,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
         due_ms: tx.now.wall_ms(DueTime { clock, ms: unsigned(row, 9)? }),
         failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
         preview: has_preview.then(|| preview(arguments)),
+        waiting: suspension(state(row, 4)?, text(row, 12)?).map(String::from),
     })
 }
 
@@ -159,7 +181,7 @@ impl Reader<'_> {
         let Scan { from, horizon, is_oldest_first, .. } = self.scan;
         let below = [from.seq.min(horizon.seq.saturating_add(1))];
         match from.source {
-            Source::Accepted => self.entries(ACCEPTED, below),
+            Source::Accepted | Source::Finished => self.entries(ACCEPTED, below),
             Source::SetAside if *is_oldest_first => {
                 self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
             }
@@ -167,7 +189,24 @@ impl Reader<'_> {
             Source::Held => self.entries(HELD, below),
             Source::Later => self.lanes(Self::later),
             Source::Queued => self.lanes(Self::queued),
+            Source::Keyed => self.keyed(),
         }
+    }
+
+    fn keyed(&mut self) -> rusqlite::Result<bool> {
+        let Scan { query, from, .. } = self.scan;
+        let mut place = from.clone();
+        let mut pairs = self.tx.connection.prepare_cached(NEXT_KEYS)?;
+        while !self.scanner.is_spent() {
+            let next =
+                pairs.query_row((place.lane, &place.tenant), |row| <(i32, String)>::try_from(row));
+            let Some(next) = next.optional()? else { return Ok(true) };
+            (place.lane, place.tenant) = next;
+            self.entries(KEYED, (place.lane, &place.tenant, query.unique.as_deref()))?;
+            self.scanner.reach(place.clone(), 1);
+            self.scanner.took(self.began.elapsed());
+        }
+        Ok(false)
     }
 
     fn lanes(
@@ -256,6 +295,8 @@ impl Reader<'_> {
             Place { source, lane: row.get(5)?, rank: due_by, tenant: String::new(), due_ms, seq };
         if source == Source::Queued {
             (place.rank, place.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
+        } else if source == Source::Keyed {
+            place.tenant = tenant.into();
         }
         self.scanner.reach(place, 1);
         let due_in_ms = due_ms.saturating_sub(due_until(self.tx, due_by));
@@ -272,6 +313,9 @@ impl Reader<'_> {
     }
 
     fn body(&mut self, row: &Row<'_>) -> rusqlite::Result<()> {
+        let metadata = text(row, 19)?.filter(|_| self.scan.query.metadata.is_some());
+        let (metadata, awaits) =
+            (metadata.and_then(Metadata::from_json), self.awaits(row.get(0)?)?);
         let body = Body {
             key: text(row, 13)?,
             accepted_ms: unsigned(row, 7)?,
@@ -279,11 +323,21 @@ impl Reader<'_> {
             failed_on: text(row, 16)?,
             arguments: row.get_ref(17)?.as_str()?,
             version: self.version(row.get(0)?)?,
+            unique: text(row, 18)?,
+            metadata: metadata.as_ref(),
+            awaits: &awaits,
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
         }
         Ok(())
+    }
+
+    fn awaits(&self, seq: i64) -> rusqlite::Result<String> {
+        if self.scan.query.waits_for.is_none() {
+            return Ok(String::new());
+        }
+        self.tx.connection.prepare_cached(AWAITS)?.query_row([seq], |row| row.get(0))
     }
 
     fn version(&self, seq: i64) -> rusqlite::Result<Option<u32>> {

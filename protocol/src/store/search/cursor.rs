@@ -22,12 +22,23 @@ pub enum Source {
     Queued,
     /// Claimed and running jobs, which are few enough to sort by their acceptance.
     Held,
+    /// Unfinished jobs with a unique key, by handler and tenant. A scan reads one entry for each pair.
+    Keyed,
+    /// The finished jobs among [`Accepted`](Self::Accepted).
+    Finished,
 }
 
 impl Source {
     /// All sources, in order.
-    pub const ALL: [Self; 5] =
-        [Self::Accepted, Self::SetAside, Self::Later, Self::Queued, Self::Held];
+    pub const ALL: [Self; 7] = [
+        Self::Accepted,
+        Self::SetAside,
+        Self::Later,
+        Self::Queued,
+        Self::Held,
+        Self::Keyed,
+        Self::Finished,
+    ];
 }
 
 /// The key of an index entry. A scan continues with the entries below it.

@@ -29,6 +29,8 @@ pub struct Hit {
     pub failed_on: Option<NodeId>,
     /// See [`preview`].
     pub preview: Option<String>,
+    /// See [`suspension`](super::suspension).
+    pub waiting: Option<String>,
 }
 
 /// Returns the beginning of a job's arguments, without a character that is cut off.
@@ -59,6 +61,9 @@ pub struct FoundJob {
     pub status: JobStatus,
     /// Whether the job is a [halted](JobSummary::is_halted) flow.
     pub halted: bool,
+    /// What a suspended flow is doing, such as ``waiting for the signal `paid` ``. Its status is
+    /// `Scheduled`, like that of a job that has not begun.
+    pub waiting: Option<String>,
     /// The number of attempts started since the job was accepted or last retried by an operator.
     pub attempts: u32,
     /// The maximum number of attempts, including the first.
@@ -94,7 +99,9 @@ impl FoundJob {
 }
 
 impl From<Hit> for FoundJob {
-    fn from(Hit { summary: job, queue, readiness, due_ms, failed_on, preview }: Hit) -> Self {
+    fn from(
+        Hit { summary: job, queue, readiness, due_ms, failed_on, preview, waiting }: Hit,
+    ) -> Self {
         let status = JobStatus::of(job.state, readiness);
         let halted = job.is_halted();
         let is_blocked = status == JobStatus::Scheduled && readiness == Readiness::Blocked;
@@ -108,6 +115,7 @@ impl From<Hit> for FoundJob {
             state: job.state,
             status,
             halted,
+            waiting: waiting.filter(|_| status == JobStatus::Scheduled),
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             accepted_ms: job.accepted_ms,

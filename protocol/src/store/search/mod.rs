@@ -11,6 +11,7 @@ mod query;
 mod quotes;
 mod scan;
 mod text;
+mod waiting;
 mod walk;
 
 pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
@@ -20,4 +21,5 @@ pub use query::{JobQuery, flow_version};
 pub use quotes::{before_quotes, before_quotes_pattern};
 pub use scan::{Body, Head, Scan, Scanned, Scanner};
 pub use text::Needle;
+pub use waiting::{WaitFilter, suspension};
 pub use walk::Walk;

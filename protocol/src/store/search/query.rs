@@ -1,6 +1,7 @@
 //! The conditions of a search.
 
 use super::quotes::before_quotes;
+use super::waiting::WaitFilter;
 use crate::id::{HandlerName, NodeId, QueueName, Tenant};
 use crate::job::JobState;
 use crate::store::operator::JobFilter;
@@ -53,6 +54,14 @@ pub struct JobQuery {
     /// Matches flows that began under this version of their handler, which is 0 if the handler
     /// declared none. A job that has stored no step has no version.
     pub version: Option<u32>,
+    /// Matches flows that are suspended for `any` reason, in a `sleep`, for any `signal` or `children`,
+    /// for `signal NAME`, or for the `children STEP` that a step has started. Any other text matches
+    /// nothing. Their status is `Scheduled`.
+    pub waits_for: Option<String>,
+    /// Matches jobs with this unique key. Unfinished jobs are found first, through an index.
+    pub unique: Option<String>,
+    /// Matches jobs whose metadata has this key with exactly this value.
+    pub metadata: Option<(String, String)>,
     /// Matches jobs in any of these stored states, and lists them newest first.
     #[doc(hidden)]
     pub states: Vec<JobState>,
@@ -65,6 +74,12 @@ impl JobQuery {
     /// Returns `true` if the query allows jobs with `status`.
     pub fn has_status(&self, status: JobStatus) -> bool {
         self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+
+    /// Returns `waits_for` in the terms of a store.
+    #[doc(hidden)]
+    pub fn wait_filter(&self) -> Option<WaitFilter> {
+        self.waits_for.as_deref().map(|text| WaitFilter::parse(text).unwrap_or_default())
     }
 
     /// Returns the part of a job's error that the query may look at.

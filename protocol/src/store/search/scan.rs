@@ -7,7 +7,9 @@ use super::cursor::{Horizon, Place, Source};
 use super::found::Hit;
 use super::query::JobQuery;
 use super::text::Needle;
+use super::waiting::WaitFilter;
 use crate::job::JobState;
+use crate::metadata::Metadata;
 use crate::store::clock::StoreTime;
 use crate::store::limits::{LIST_LOOK_MAX, LIST_MAX};
 use crate::store::operator::{JobPage, ListJobs, ListPlace};
@@ -65,17 +67,28 @@ impl Source {
             Self::Later => matches!(status, Due | Scheduled),
             Self::Queued => status == Due,
             Self::Held => matches!(status, Due | Running),
+            Self::Keyed => !status.is_final(),
+            Self::Finished => status.is_final(),
         }
     }
 
     /// Returns the sources that together hold each job of `query` once.
     pub(super) fn of(query: &JobQuery) -> Vec<Self> {
         let is_within = |states: &[JobState]| query.states.iter().all(|it| states.contains(it));
+        let is_needed = |source: &Self| {
+            JobStatus::ALL.into_iter().any(|it| query.has_status(it) && source.has(it))
+        };
         if query.halted {
             vec![Self::SetAside]
+        } else if query.unique.is_some() && query.states.is_empty() && is_needed(&Self::Keyed) {
+            [Self::Keyed, Self::Finished].into_iter().filter(is_needed).collect()
+        } else if query.waits_for.is_some() {
+            vec![Self::Later]
         } else if query.states.is_empty() && !query.has_status(JobStatus::Succeeded) {
-            let is_needed = |source: &Self| query.statuses.iter().any(|it| source.has(*it));
-            Self::ALL.into_iter().skip(1).filter(is_needed).collect()
+            [Self::SetAside, Self::Later, Self::Queued, Self::Held]
+                .into_iter()
+                .filter(is_needed)
+                .collect()
         } else if query.states.is_empty() {
             vec![Self::Accepted]
         } else if is_within(&[JobState::Failed, JobState::Dead, JobState::Cancelled]) {
@@ -92,7 +105,9 @@ impl Scan {
     /// Returns `true` if the scan may return jobs with `status`.
     pub fn has_status(&self, status: JobStatus) -> bool {
         let is_only_source = !self.query.states.is_empty();
-        self.query.has_status(status) && (is_only_source || self.from.source.has(status))
+        self.query.has_status(status)
+            && (is_only_source || self.from.source.has(status))
+            && (self.query.waits_for.is_none() || status == JobStatus::Scheduled)
     }
 
     /// Returns `true` if the scan may return jobs in `state`.
@@ -154,6 +169,11 @@ pub struct Body<'a> {
     pub arguments: &'a str,
     /// A store may omit it unless the query names a version.
     pub version: Option<u32>,
+    /// A store may omit this field and the following ones unless the query has a condition on them.
+    pub unique: Option<&'a str>,
+    pub metadata: Option<&'a Metadata>,
+    /// The sources of the job's open waits, one per line.
+    pub awaits: &'a str,
 }
 
 /// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
@@ -163,6 +183,7 @@ pub struct Scanner<'a> {
     now_ms: u64,
     error: Option<Needle>,
     arguments: Option<Needle>,
+    wait: Option<WaitFilter>,
     hits: Vec<(Place, Hit)>,
     place: Place,
     rows: u64,
@@ -178,6 +199,7 @@ impl<'a> Scanner<'a> {
             now_ms: now.unix_ms,
             error: Needle::new(scan.query.error.as_deref()),
             arguments: Needle::new(scan.query.arguments.as_deref()),
+            wait: scan.query.wait_filter(),
             hits: Vec::new(),
             place: scan.from.clone(),
             rows: 0,
@@ -225,6 +247,7 @@ impl<'a> Scanner<'a> {
             && scan.has_state(job.state)
             && (!query.halted || is_halted(job.state, job.due_in))
             && scan.has_status(JobStatus::of(job.state, job.readiness))
+            && self.wait.as_ref().is_none_or(|it| it.matches_reason(job.state, job.error))
             && query.handler.as_ref().is_none_or(|it| it.as_str() == job.handler)
             && query.queue.as_ref().is_none_or(|it| it.as_str() == job.queue)
             && query.tenant.as_ref().is_none_or(|it| it.as_str() == job.tenant)
@@ -241,6 +264,11 @@ impl<'a> Scanner<'a> {
             && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
             && query.version.is_none_or(|version| Some(version) == job.version)
             && query.key.as_deref().is_none_or(|key| Some(key) == job.key)
+            && query.unique.as_deref().is_none_or(|key| Some(key) == job.unique)
+            && query.metadata.as_ref().is_none_or(|(key, value)| {
+                job.metadata.and_then(|it| it.get(key)) == Some(value.as_str())
+            })
+            && self.wait.as_ref().is_none_or(|it| it.matches_sources(job.awaits))
             && query.node.as_ref().is_none_or(|it| nodes.contains(&Some(it.as_str())))
             && self.arguments.as_ref().is_none_or(|it| it.is_in(job.arguments))
     }

@@ -12,7 +12,7 @@ use crate::store::error::StoreResult;
 use crate::store::operator::{JobPage, ListJobs, ReadOptions};
 use crate::store::search::{
     Body, Describe, FoundJob, Head, Hit, Horizon, Place, ReadHorizon, Scan, Scanned, Scanner,
-    Source, flow_version, preview,
+    Source, flow_version, preview, suspension,
 };
 use crate::store::status::{JobStatus, Readiness};
 
@@ -35,6 +35,8 @@ impl Row {
             Source::Later => matches!(self.state, Scheduled | Failed),
             Source::Queued => self.state == Queued,
             Source::Held => matches!(self.state, Claimed | Running),
+            Source::Keyed => !self.state.is_final() && self.spec.terms.unique.is_some(),
+            Source::Finished => self.state.is_final(),
         }
     }
 
@@ -46,6 +48,7 @@ impl Row {
             due_ms: now.wall_ms(self.due),
             failed_on: self.errors.last().map(|(error, _)| error.node.clone()),
             preview: has_preview.then(|| preview(self.spec.arguments.as_bytes())),
+            waiting: suspension(self.state, self.error.as_deref()).map(String::from),
         }
     }
 
@@ -61,6 +64,11 @@ impl Row {
             tenant: spec.tenant.as_str(),
             error: self.error.as_deref(),
         };
+        if !scanner.matches_head(&head) {
+            return false;
+        }
+        let sources = self.steps.iter().flat_map(|step| &step.awaits);
+        let awaits = sources.map(|it| it.0.as_str()).collect::<Vec<_>>().join("\n");
         let body = Body {
             key: spec.key.as_deref(),
             accepted_ms: spec.enqueued_ms,
@@ -68,8 +76,11 @@ impl Row {
             failed_on: self.errors.last().map(|(error, _)| error.node.as_str()),
             arguments: &spec.arguments,
             version: flow_version(self.version, !self.steps.is_empty(), self.run > self.fresh_run),
+            unique: spec.terms.unique.as_deref(),
+            metadata: spec.terms.metadata.as_ref(),
+            awaits: &awaits,
         };
-        scanner.matches_head(&head) && scanner.matches_body(&body)
+        scanner.matches_body(&body)
     }
 }
 

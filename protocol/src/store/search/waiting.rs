@@ -1,0 +1,55 @@
+//! Tells a suspended flow from a job that has not begun, and selects flows by what they wait for.
+
+use crate::job::JobState;
+
+/// The beginnings of the reasons with which a flow is suspended: a sleep, and then the waits.
+static REASONS: [&str; 3] =
+    ["sleeping in the step `", "waiting for the signal `", "waiting for the children of `"];
+
+/// Returns what a flow is suspended for, given its stored state and error.
+pub fn suspension(state: JobState, error: Option<&str>) -> Option<&str> {
+    error.filter(|error| {
+        state == JobState::Scheduled && REASONS.iter().any(|it| error.starts_with(it))
+    })
+}
+
+/// The condition `JobQuery::waits_for`, in the terms of a store. The default matches no job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WaitFilter {
+    /// The flow's [`suspension`] begins with one of these.
+    pub reasons: &'static [&'static str],
+    /// The sources of an open wait contain this text, if each is between two line breaks.
+    pub source: Option<String>,
+}
+
+impl WaitFilter {
+    /// Parses the condition.
+    ///
+    /// # Errors
+    /// Returns a message that lists the valid forms.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let (reasons, source) = match text.split_once(' ').unwrap_or((text, "")) {
+            ("any", "") => (&REASONS[..], None),
+            ("sleep", "") => (&REASONS[..1], None),
+            (kind @ ("signal" | "children"), "") => (&REASONS[1..], Some(format!("\n{kind} "))),
+            ("signal" | "children", name) if !name.contains(char::is_control) => {
+                (&REASONS[1..], Some(format!("\n{text}\n")))
+            }
+            _ => {
+                return Err(
+                    "expected `any`, `sleep`, `signal`, `signal NAME`, `children` or `children STEP`",
+                );
+            }
+        };
+        Ok(Self { reasons, source })
+    }
+
+    pub(super) fn matches_reason(&self, state: JobState, error: Option<&str>) -> bool {
+        suspension(state, error)
+            .is_some_and(|reason| self.reasons.iter().any(|it| reason.starts_with(it)))
+    }
+
+    pub(super) fn matches_sources(&self, sources: &str) -> bool {
+        self.source.as_deref().is_none_or(|it| format!("\n{sources}\n").contains(it))
+    }
+}
