@@ -28,6 +28,7 @@ use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -151,6 +152,8 @@ store_handle! {
     mailbox: ReadMailbox,
     peek_signals: PeekSignals,
     kin: ReadKin,
+    step_times: ReadStepTimes,
+    ties: ReadTies,
     transfer: Transfer,
     retake: Retake,
     release: Release,

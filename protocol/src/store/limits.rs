@@ -176,6 +176,12 @@ pub const CHILDREN_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of entries of a mailbox that an operator is shown.
 pub const LISTED_MAIL_MAX: usize = 100;
 
+/// The entries of a mailbox that a trace covers: all children, and the signals and compensations of a run.
+pub const TRACED_MAIL_MAX: usize = CHILDREN_MAX + 4 * STEPS_MAX;
+
+/// The children on one page of a trace, which fit on a screen.
+pub const TRACED_CHILDREN_MAX: usize = 20;
+
 /// How often a wait is polled while concurrent steps keep its job from being suspended.
 pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 

@@ -49,6 +49,7 @@ pub mod search;
 pub mod status;
 pub mod steps;
 mod table;
+pub mod trace;
 pub mod turns;
 pub mod unwinding;
 pub mod waits;

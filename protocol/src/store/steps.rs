@@ -40,6 +40,8 @@ pub struct SaveStep {
     /// The names of steps that are deleted together with the storing of a new step. Signals that they
     /// have received count as received by the new step, so a rewind that discards it restores them.
     pub forgets: Vec<Arc<str>>,
+    /// How long the step's work ran, for operators.
+    pub ran_ms: Option<u64>,
 }
 
 impl SaveStep {
@@ -47,7 +49,18 @@ impl SaveStep {
     pub fn new(claim: Claim, name: &str, value: StepValue) -> Self {
         let (name, jobs, tie, forgets) = (name.into(), Vec::new(), Tie::default(), Vec::new());
         let (owner, version) = (None, None);
-        Self { claim, name, value, jobs, tie, owner, renews_attempts: false, version, forgets }
+        Self {
+            claim,
+            name,
+            value,
+            jobs,
+            tie,
+            owner,
+            renews_attempts: false,
+            version,
+            forgets,
+            ran_ms: None,
+        }
     }
 
     /// Returns `true` if the step has children, and none has a serial key. Whether such a child may pass

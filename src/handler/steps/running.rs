@@ -33,6 +33,8 @@ pub(super) struct Running<'a> {
     pub(super) is_supervised: bool,
     /// Whether the step has left a trace, but its work has not begun.
     is_announced: bool,
+    /// When the step's work began, if it has any.
+    began_ms: Option<u64>,
 }
 
 /// Marks the attempts of a handler whose steps renew the job's attempts.
@@ -104,7 +106,15 @@ impl<'a> Running<'a> {
             flow.journal.enter(now, name, kind, scope.unwrap_or_default().steps, is_supervised)
         };
         entered.map_err(|error| refusal(cx, error))?;
-        Ok(Self { cx, name, found: Found::New, kind, is_supervised, is_announced: false })
+        Ok(Self {
+            cx,
+            name,
+            found: Found::New,
+            kind,
+            is_supervised,
+            is_announced: false,
+            began_ms: None,
+        })
     }
 
     /// Waits while the step is parked.
@@ -131,6 +141,7 @@ impl<'a> Running<'a> {
         // The store may have reported a cancellation.
         self.admit().await?;
         self.is_announced = false;
+        self.began_ms = matches!(self.kind, Kind::Work | Kind::Undoable).then(|| now_ms(self.cx));
         Ok(())
     }
 
@@ -271,7 +282,8 @@ impl<'a> Running<'a> {
     }
 
     pub(super) fn request(&self, value: StepValue) -> SaveStep {
-        SaveStep::new(self.cx.0.job.claim(), self.name, value)
+        let ran_ms = self.began_ms.map(|began_ms| now_ms(self.cx).saturating_sub(began_ms));
+        SaveStep { ran_ms, ..SaveStep::new(self.cx.0.job.claim(), self.name, value) }
     }
 
     /// Sends the step to the store. A refusal ends the attempt.

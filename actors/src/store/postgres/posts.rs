@@ -50,6 +50,7 @@ struct StepRow<'a> {
     name: &'a str,
     result: Option<&'a str>,
     sleep_ms: Option<i64>,
+    ran_ms: Option<i64>,
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
@@ -103,8 +104,18 @@ impl Post {
 
 impl From<Pending<SaveStep>> for Post {
     fn from(asked: Pending<SaveStep>) -> Self {
-        let SaveStep { claim, name, value, jobs, tie, renews_attempts, version, forgets, owner: _ } =
-            &asked.request;
+        let SaveStep {
+            claim,
+            name,
+            value,
+            jobs,
+            tie,
+            renews_attempts,
+            version,
+            forgets,
+            ran_ms,
+            owner: _,
+        } = &asked.request;
         let (awaits, room) = match value {
             StepValue::Wait { sources, room, .. } => (Some(Source::join(sources)), Some(*room)),
             _ => (None, None),
@@ -116,6 +127,7 @@ impl From<Pending<SaveStep>> for Post {
             name,
             result: value.result(),
             sleep_ms: value.sleep_ms().map(saturated),
+            ran_ms: ran_ms.map(saturated),
             awaits,
             room,
             renews_attempts: *renews_attempts,

@@ -9,7 +9,7 @@ use super::exchange::job_json;
 use super::rows::{number, saturated, uuid};
 use super::step::{Step, step};
 
-const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6)";
+const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7)";
 const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";
 const CHILD: &str =
     "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";

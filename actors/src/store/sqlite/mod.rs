@@ -64,6 +64,7 @@ mod states;
 mod statistics;
 mod steps;
 mod timers;
+mod trace;
 mod turns;
 mod unwinding;
 mod v7;

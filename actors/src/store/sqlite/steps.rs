@@ -24,12 +24,12 @@ const KEEP_SIGNALS: &str = "
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET kept_by = ?3, payload = coalesce(payload, ?5)
     WHERE job = ?1 AND source GLOB 'signal *' AND (kept_by = ?2 OR seq = ?4)";
 const SAVE: &str = "
-    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token, ran_ms) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)";
 const POLL: &str = "
     UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = iif(result IS NULL, ?4, token),
         is_quiet = result IS NULL AND (is_quiet OR token <> ?4)
     WHERE job = ?1 AND name = ?2 RETURNING seq, result, wake_ms";
-const ANSWER: &str = "UPDATE meshwork_steps SET result = ?2, received = ?3, awaits = NULL, wake_ms = NULL, is_quiet = NULL WHERE seq = ?1";
+const ANSWER: &str = "UPDATE meshwork_steps SET result = ?2, received = ?3, answered_ms = ?4, awaits = NULL, wake_ms = NULL, is_quiet = NULL WHERE seq = ?1";
 const END_QUIET: &str = "UPDATE meshwork_steps SET is_quiet = NULL WHERE seq = ?1";
 const READ: &str = "
     SELECT name, attempt, at_ms, result, max(wake_ms - ?2, 0), awaits FROM meshwork_steps
@@ -69,8 +69,16 @@ impl Operation for SaveStep {
             }
             let wake_ms = self.value.sleep_ms().map(|ms| number(tx.now.after(ms).ms));
             let (at_ms, result) = (number(tx.now.unix_ms), self.value.result());
-            let step =
-                (job, &self.name, attempt, at_ms, wake_ms, result, number(self.claim.token.0));
+            let step = (
+                job,
+                &self.name,
+                attempt,
+                at_ms,
+                wake_ms,
+                result,
+                number(self.claim.token.0),
+                self.ran_ms.map(number),
+            );
             tx.connection.prepare_cached(SAVE)?.execute(step)?;
         }
         let version = self.version.filter(|_| is_new);
@@ -119,7 +127,12 @@ fn poll(
         tx.connection.prepare_cached(END_QUIET)?.execute([seq])?;
         return Ok(Saved::TooLarge);
     };
-    tx.connection.prepare_cached(ANSWER)?.execute((seq, &result, received))?;
+    tx.connection.prepare_cached(ANSWER)?.execute((
+        seq,
+        &result,
+        received,
+        number(tx.now.unix_ms),
+    ))?;
     Ok(Saved::Answered(result))
 }
 

@@ -14,6 +14,8 @@ pub(super) struct StoredStep {
     pub(super) name: Arc<str>,
     pub(super) attempt: u32,
     pub(super) at_ms: u64,
+    pub(super) ran_ms: Option<u64>,
+    pub(super) answered_ms: Option<u64>,
     pub(super) result: Option<Arc<str>>,
     /// The deadline of a sleep or an open wait.
     pub(super) wakes: Option<DueTime>,

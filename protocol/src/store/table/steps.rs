@@ -46,6 +46,7 @@ impl Row {
             }
         };
         (wait.result, wait.wakes, wait.awaits) = (Some(result.clone()), None, Vec::new());
+        wait.answered_ms = Some(now.unix_ms);
         Saved::Answered(result)
     }
 
@@ -57,6 +58,8 @@ impl Row {
             name: m.name.clone(),
             attempt: self.attempts,
             at_ms: now.unix_ms,
+            ran_ms: m.ran_ms,
+            answered_ms: None,
             result: m.value.result().map(Into::into),
             wakes: m.value.sleep_ms().map(|ms| now.after(ms)),
             awaits: Vec::new(),

@@ -113,11 +113,12 @@ DECLARE
         WHEN deadline_ms <= now_ms THEN 'null' END;
 BEGIN
     IF known.seq IS NULL THEN
-        INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, wake_ms, awaits) VALUES (
-            flow, flow_token, unix_ms, attempts, step, arrival, CASE WHEN arrival IS NULL THEN deadline_ms END, CASE WHEN arrival IS NULL THEN sources END
+        INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, wake_ms, awaits, answered_ms) VALUES (
+            flow, flow_token, unix_ms, attempts, step, arrival, CASE WHEN arrival IS NULL THEN deadline_ms END, CASE WHEN arrival IS NULL THEN sources END,
+            CASE WHEN arrival IS NOT NULL THEN unix_ms END
         ) RETURNING seq INTO known.seq;
     ELSIF arrival IS NOT NULL THEN
-        UPDATE meshwork.steps w SET token = flow_token, result = arrival, wake_ms = NULL, awaits = NULL, is_quiet = NULL WHERE w.job = flow AND w.name = step;
+        UPDATE meshwork.steps w SET token = flow_token, result = arrival, answered_ms = unix_ms, wake_ms = NULL, awaits = NULL, is_quiet = NULL WHERE w.job = flow AND w.name = step;
     ELSIF known.token <> flow_token OR known.awaits IS DISTINCT FROM sources OR answer.ready IS NOT NULL THEN
         known.is_quiet := answer.ready IS NULL AND (known.is_quiet OR known.token <> flow_token);
         UPDATE meshwork.steps w SET token = flow_token, awaits = sources, is_quiet = known.is_quiet WHERE w.job = flow AND w.name = step;

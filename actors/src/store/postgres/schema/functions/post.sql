@@ -27,7 +27,7 @@ DECLARE
 BEGIN
     FOR it IN SELECT * FROM json_to_recordset(requests::json) u(
         job uuid, token bigint, name text, result text, sleep_ms bigint, awaits text, room bigint, renews_attempts boolean,
-        stops boolean, forgets text[], flow uuid, run bigint, owner jsonb, since bigint,
+        stops boolean, forgets text[], flow uuid, run bigint, owner jsonb, since bigint, ran_ms bigint,
         tie text, jobs json, arguments text[], related jsonb, signal text, id text, payload text, handler text, tenant text, "unique" text,
         key text, known bigint, max integer, version bigint, record text, finished uuid[], results text[]
     ) LOOP
@@ -80,7 +80,7 @@ DECLARE
 BEGIN
     WITH steps AS MATERIALIZED (
         SELECT u.*, s.* FROM ROWS FROM (json_to_recordset(requests::json) AS (
-            job uuid, token bigint, name text, result text, sleep_ms bigint, stops boolean
+            job uuid, token bigint, name text, result text, sleep_ms bigint, stops boolean, ran_ms bigint
         )) WITH ORDINALITY u
         LEFT JOIN LATERAL (
             SELECT s.attempts, s.cancelled, s.has_steps IS NULL AS is_unmarked FROM meshwork.job_states s
@@ -88,8 +88,8 @@ BEGIN
         ) s ON true
     ),
     stored AS (
-        INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result)
-        SELECT u.job, u.token, me.unix_ms, meshwork.after(me.steady_ms, u.sleep_ms), u.attempts, u.name, u.result FROM steps u
+        INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result, ran_ms)
+        SELECT u.job, u.token, me.unix_ms, meshwork.after(me.steady_ms, u.sleep_ms), u.attempts, u.name, u.result, u.ran_ms FROM steps u
         WHERE u.attempts IS NOT NULL AND NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = u.job AND o.name = u.name OFFSET 0)
         ON CONFLICT DO NOTHING
     )

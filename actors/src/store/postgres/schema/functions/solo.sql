@@ -84,7 +84,7 @@ BEGIN
 END $$;
 
 -- Stores a new result that `post_steps` would accept.
-CREATE OR REPLACE FUNCTION meshwork.solo_step(known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text)
+CREATE OR REPLACE FUNCTION meshwork.solo_step(known_epoch bigint, lock_ms integer, flow uuid, flow_token bigint, step text, value text, work_ms bigint)
 RETURNS text LANGUAGE plpgsql {INDEX_PLANS} AS $$
 DECLARE
     now_ms bigint := meshwork.begin_solo(lock_ms);
@@ -100,7 +100,7 @@ BEGIN
         UPDATE meshwork.job_states s SET has_steps = true WHERE s.id = flow;
     END IF;
     -- If a concurrent call has stored the step, this violates the primary key, and the node tries again.
-    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result) VALUES (flow, flow_token, now_ms, its_attempt, step, value);
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, ran_ms) VALUES (flow, flow_token, now_ms, its_attempt, step, value, work_ms);
     RETURN '"stored"';
 END $$;
 

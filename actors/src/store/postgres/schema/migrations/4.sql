@@ -141,6 +141,8 @@ ALTER TABLE meshwork.job_states
 
 -- Whether an open wait is quiet, as `protocol/src/store/resume.rs` defines it.
 ALTER TABLE meshwork.steps ADD COLUMN is_quiet boolean;
+-- For operators: how long a step's work ran, and the wall-clock time at which a wait was answered.
+ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigint;
 
 -- The last generation that a process of version 4 or later has registered.
 ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;

@@ -1,0 +1,77 @@
+//! Reads the times of a flow's steps, and the states of its children.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_MAIL_MAX};
+use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome};
+use tokio_postgres::Row;
+
+use super::reads::Read;
+use super::rows::{RowError, millis, unsigned, uuid};
+use super::step::{Step, step};
+
+const TIMES: &str = "
+    SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms)
+    FROM meshwork.clock() c CROSS JOIN meshwork.steps t WHERE t.job = $1";
+
+/// A signal can have duplicates, which count once.
+const TIES: &str = "
+    SELECT m.source, m.id, m.at_ms, m.ready_ms - c.steady_ms + c.unix_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL,
+        (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer)::bigint, m.outcome,
+        (s.state = {FAILED} AND s.due_ms > c.steady_ms + $2) IS TRUE
+    FROM meshwork.clock() c CROSS JOIN (
+        SELECT DISTINCT ON (source, id) source, id, seq, at_ms, ready_ms, is_read, is_attached, child,
+            CASE WHEN source LIKE 'children %' THEN substr(payload, 1, 3) END AS outcome
+        FROM meshwork.mail WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
+    ) m LEFT JOIN LATERAL (
+        SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
+    ) s ON true ORDER BY m.seq LIMIT $3";
+
+fn optional(row: &Row, at: usize) -> Result<Option<u64>, RowError> {
+    Ok(row.try_get::<_, Option<i64>>(at)?.map(|n| n.max(0).unsigned_abs()))
+}
+
+impl Read for ReadStepTimes {
+    fn query(&self) -> Step<'_> {
+        step!(TIMES, uuid(&self.job))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<BTreeMap<Arc<str>, StepTimes>, RowError> {
+        let times = |row: &Row| -> Result<(Arc<str>, StepTimes), RowError> {
+            let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
+            Ok((
+                row.try_get::<_, &str>(0)?.into(),
+                StepTimes { ran_ms, answered_ms, wake_ms: optional(row, 3)? },
+            ))
+        };
+        rows.iter().map(times).collect()
+    }
+}
+
+impl Read for ReadTies {
+    fn query(&self) -> Step<'_> {
+        step!(TIES, uuid(&self.job), millis(HALT_HORIZON), TRACED_MAIL_MAX as i64)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<Tied>, RowError> {
+        let tied = |row: &Row| -> Result<Tied, RowError> {
+            Ok(Tied {
+                source: Source(row.try_get(0)?),
+                id: row.try_get(1)?,
+                at_ms: unsigned(row.try_get(2)?)?,
+                ready_ms: optional(row, 3)?,
+                is_read: row.try_get(4)?,
+                is_attached: row.try_get(5)?,
+                state: match optional(row, 6)? {
+                    Some(state) => JobState::ALL.get(state as usize).copied(),
+                    None => row.try_get::<_, Option<&str>>(7)?.map(state_of_outcome),
+                },
+                is_halted: row.try_get(8)?,
+            })
+        };
+        rows.iter().map(tied).collect()
+    }
+}

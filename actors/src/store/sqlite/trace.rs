@@ -1,0 +1,74 @@
+//! Reads the times of a flow's steps, and the states of its children.
+
+use std::sync::Arc;
+
+use meshwork_protocol::store::clock::{ClockKind, DueTime};
+use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_MAIL_MAX};
+use meshwork_protocol::store::mailbox::Source;
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome};
+use rusqlite::Row;
+
+use super::columns::{number, unsigned};
+use super::database::Tx;
+use super::operation::{Operation, Precedence, Reply};
+use super::reads::state;
+
+const TIMES: &str = "
+    SELECT name, ran_ms, answered_ms, wake_ms FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
+const TIES: &str = sql!("
+    SELECT m.source, m.id, m.at_ms, m.ready_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL, s.state,
+        iif(s.seq IS NULL AND m.source GLOB 'children *', substr(m.payload, 1, 3), NULL),
+        s.state IS " FAILED " AND s.due_ms > ?2
+    FROM meshwork_mail m INDEXED BY meshwork_mailboxes LEFT JOIN job_states s ON s.seq = m.child AND m.source GLOB 'children *'
+    WHERE m.job = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY m.seq LIMIT ?3");
+
+fn optional(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
+    Ok(row.get::<_, Option<i64>>(at)?.map(i64::unsigned_abs))
+}
+
+/// Reads a time of the monotonic clock as a wall-clock time.
+fn wall_ms(tx: &Tx<'_>, row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
+    Ok(optional(row, at)?.map(|ms| tx.now.wall_ms(DueTime { clock: ClockKind::Steady, ms })))
+}
+
+impl Operation for ReadStepTimes {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(TIMES)?;
+        let times = read.query_map([self.job.as_bytes()], |row| {
+            let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
+            Ok((
+                row.get::<_, Arc<str>>(0)?,
+                StepTimes { ran_ms, answered_ms, wake_ms: wall_ms(tx, row, 3)? },
+            ))
+        })?;
+        times.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+impl Operation for ReadTies {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(TIES)?;
+        let halted_ms = number(tx.now.steady_ms).saturating_add(HALT_HORIZON.as_millis() as i64);
+        let ties =
+            read.query_map((self.job.as_bytes(), halted_ms, TRACED_MAIL_MAX as i64), |row| {
+                Ok(Tied {
+                    source: Source(row.get(0)?),
+                    id: row.get(1)?,
+                    at_ms: unsigned(row, 2)?,
+                    ready_ms: wall_ms(tx, row, 3)?,
+                    is_read: row.get(4)?,
+                    is_attached: row.get(5)?,
+                    state: match optional(row, 6)? {
+                        Some(_) => Some(state(row, 6)?),
+                        None => row.get_ref(7)?.as_str_or_null()?.map(state_of_outcome),
+                    },
+                    is_halted: row.get(8)?,
+                })
+            })?;
+        ties.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
