@@ -1,9 +1,11 @@
 //! Measures what steps, signals and waiting jobs cost on PostgreSQL.
 //!
 //! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
+//! The part `unlinked` compares nodes that share only the database, and a client, with a linked mesh.
 
 #[path = "../peers/driver/src/load/cpu.rs"]
 mod cpu;
+mod unlinked;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -156,6 +158,9 @@ async fn main() -> Result<()> {
     }
     if is_chosen("crowd", true) {
         crowd(&server, &mut it).await?;
+    }
+    if is_chosen("unlinked", false) {
+        unlinked::compare(&server, &mut it).await?;
     }
     report::print_json(&it.print("PostgreSQL"));
     Ok(())

@@ -24,6 +24,7 @@ mod overlaps;
 mod overview;
 mod periodic;
 mod registration;
+mod relay;
 mod released;
 mod schema;
 mod steps;

@@ -27,6 +27,7 @@ mod periodic;
 mod prerequisites;
 mod queues;
 mod reads;
+mod relay;
 mod replay;
 mod resume;
 mod retention;
@@ -68,6 +69,9 @@ macro_rules! cases {
 }
 
 cases! {
+    relay {
+        parcels_are_taken_once_in_batches_or_returned,
+    }
     inserts {
         an_insert_sent_again_writes_nothing,
         one_duplicate_does_not_stop_the_others,

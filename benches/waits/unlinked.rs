@@ -1,0 +1,177 @@
+//! Compares nodes that share only the database, and a client, with a linked mesh.
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use actix_rt::time::sleep;
+use anyhow::Result;
+use futures_util::future::join_all;
+use meshwork::prelude::*;
+use meshwork::{Client, SendSignal};
+use meshwork_bench_support::cluster::{NoOp, builder, database};
+use meshwork_bench_support::figures::Figures;
+use meshwork_bench_support::median::median;
+use meshwork_test_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::connect;
+use crate::cpu::ServerCpu;
+
+const SLOTS: usize = 4;
+const LONG_JOB: Duration = Duration::from_secs(1);
+/// Two lease renewals of each node.
+const IDLE: Duration = Duration::from_secs(10);
+/// A cancellation takes a lease renewal, and a node sends at most one per second.
+const BETWEEN_CANCELLATIONS: Duration = Duration::from_millis(1_050);
+
+static STARTED: LazyLock<Notify> = LazyLock::new(Notify::new);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Task {
+    Return,
+    Receive,
+    Hold,
+    Sleep,
+}
+
+impl Job for Task {
+    const NAME: &'static str = "task";
+    type Output = ();
+}
+
+async fn run(task: Task, cx: JobContext) -> Result<(), JobError> {
+    match task {
+        Task::Return => {}
+        Task::Receive => {
+            cx.receive::<NoOp>("wait", Duration::from_secs(60)).await?;
+        }
+        Task::Hold => {
+            STARTED.notify_one();
+            cx.cancelled().await;
+            return Err(JobError::retry("cancelled"));
+        }
+        Task::Sleep => sleep(LONG_JOB).await,
+    }
+    Ok(())
+}
+
+/// Returns the median milliseconds from an enqueue, a signal and a cancellation to the job's outcome.
+/// `Mesh` and `Client` have the same methods, but no common trait.
+macro_rules! times {
+    ($caller:expr) => {{
+        let (caller, mut medians) = (&$caller, Vec::new());
+        for (task, rounds) in [(Task::Return, 200), (Task::Receive, 30), (Task::Hold, 7)] {
+            let mut times = Vec::new();
+            for _ in 0..rounds {
+                let mut began = Instant::now();
+                let job = caller.enqueue(Enqueue::new(&task)).await?;
+                match task {
+                    Task::Receive => {
+                        sleep(Duration::from_millis(30)).await;
+                        began = Instant::now();
+                        caller.signal(SendSignal::new(&job, &NoOp)).await?;
+                    }
+                    Task::Hold => {
+                        STARTED.notified().await;
+                        sleep(BETWEEN_CANCELLATIONS).await;
+                        began = Instant::now();
+                        caller.cancel(&job).await?;
+                    }
+                    Task::Return | Task::Sleep => {}
+                }
+                let _outcome = caller.outcome(&job).await?;
+                times.push(began.elapsed().as_secs_f64() * 1e3);
+            }
+            medians.push(median(times));
+        }
+        medians
+    }};
+}
+
+/// Returns the share of the slots' time that long jobs use if they all arrive at the first node.
+async fn slot_use(workers: &[Mesh]) -> Result<f64> {
+    let (rounds, began) = (4, Instant::now());
+    let jobs = (0..rounds * SLOTS * workers.len()).map(|_| Enqueue::new(&Task::Sleep));
+    let tickets = workers[0].enqueue_all(jobs).await?;
+    join_all(tickets.iter().map(|it| workers[0].outcome(it))).await;
+    Ok(rounds as f64 * LONG_JOB.div_duration_f64(began.elapsed()))
+}
+
+/// Returns the median milliseconds of an application's transaction that enqueues a job.
+async fn commit_ms(sql: &tokio_postgres::Client) -> Result<f64> {
+    let mut times = Vec::new();
+    for _ in 0..400 {
+        sleep(Duration::from_millis(2)).await;
+        let began = Instant::now();
+        sql.batch_execute("BEGIN; SELECT meshwork.enqueue('no-op', 'null'); COMMIT").await?;
+        times.push(began.elapsed().as_secs_f64() * 1e3);
+    }
+    Ok(median(times))
+}
+
+struct Measured {
+    /// The three times of a node, the idle load and the time of a commit.
+    costs: Vec<f64>,
+    /// The three times of a client.
+    client: Vec<f64>,
+    slot_use: f64,
+}
+
+async fn measure(server: &Server, is_linked: bool) -> Result<Measured> {
+    let (url, mut nodes) = (database(server), Vec::<Mesh>::new());
+    let start = async |nodes: &[Mesh], slots: usize| {
+        let seed = nodes.first().filter(|_| is_linked).map(|it| it.gossip_addr().to_string());
+        builder(&format!("node-{}", nodes.len()), &url)
+            .job(run)
+            .slots(slots)
+            .seeds(seed)
+            .start()
+            .await
+    };
+    for _ in 0..3 {
+        let node = start(&nodes, SLOTS).await?;
+        nodes.push(node);
+    }
+    let sql = connect(&url).await?;
+    let backend: i32 = sql.query_one("SELECT pg_backend_pid()", &[]).await?.get(0);
+    let cpu = ServerCpu::excluding(backend.cast_unsigned())?;
+    sleep(Duration::from_secs(3)).await;
+    let before = cpu.read()?;
+    sleep(IDLE).await;
+    let idle = cpu.read()?.saturating_sub(before).div_duration_f64(IDLE) * 1e3;
+    let (slot_use, commit) = (slot_use(&nodes).await?, commit_ms(&sql).await?);
+    let client = match is_linked {
+        true => Vec::new(),
+        false => times!(Client::connect(Store::postgres(&url)?).await?),
+    };
+    // The caller has no slots, so every job runs on another node.
+    let caller = start(&nodes, 0).await?;
+    sleep(Duration::from_secs(2)).await;
+    let mut costs = times!(caller);
+    costs.extend([idle, commit]);
+    nodes.push(caller);
+    join_all(nodes.iter().map(|node| node.shutdown(Duration::from_secs(1)))).await;
+    Ok(Measured { costs, client, slot_use })
+}
+
+pub(crate) async fn compare(server: &Server, it: &mut Figures) -> Result<()> {
+    let (linked, unlinked) = (measure(server, true).await?, measure(server, false).await?);
+    let names = [
+        ("await_linked_ms", "await_unlinked_over_linked", Some("await_client_over_linked")),
+        ("signal_linked_ms", "signal_unlinked_over_linked", Some("signal_client_over_linked")),
+        ("cancel_linked_ms", "cancel_unlinked_over_linked", Some("cancel_client_over_linked")),
+        ("idle_linked_cpu_ms_per_s", "idle_unlinked_over_linked", None),
+        ("commit_linked_ms", "commit_unlinked_over_linked", None),
+    ];
+    for (nth, (of_linked, of_unlinked, of_client)) in names.into_iter().enumerate() {
+        let base = it.add(of_linked, linked.costs[nth]);
+        it.add(of_unlinked, unlinked.costs[nth] / base);
+        if let Some(name) = of_client {
+            it.add(name, unlinked.client[nth] / base);
+        }
+    }
+    it.add("slot_use_linked", linked.slot_use);
+    it.add("slot_use_unlinked", unlinked.slot_use);
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! The parcels between unlinked nodes.
+
+use std::time::Duration;
+
+use meshwork_protocol::store::limits::{PARCEL_KEPT_MS, PARCEL_RETURN_MS, SWAP_BYTES};
+use meshwork_protocol::store::relay::SwapParcels;
+
+use crate::stores::{Subject, ask, node};
+
+/// Sends payloads of these sizes to `b`, and describes the parcels that `name` gets.
+async fn swap(t: &Subject, name: &str, first: i64, sizes: &[usize]) -> String {
+    let outgoing = sizes.iter().map(|size| (node("b"), vec![0; *size])).collect();
+    let taken = ask(&t.store, SwapParcels { node: node(name), first, outgoing }).await.unwrap();
+    let taken = taken.iter().map(|it| format!("{}{} {}", it.from, it.to, it.payload.len()));
+    taken.collect::<Vec<_>>().join(", ")
+}
+
+pub(super) async fn parcels_are_taken_once_in_batches_or_returned(t: Subject) {
+    assert_eq!(swap(&t, "c", 0, &[7]).await, "");
+    assert_eq!(swap(&t, "a", 0, &[1, SWAP_BYTES, 2]).await, "");
+    assert_eq!(swap(&t, "b", 0, &[]).await, format!("ab 1, ab {SWAP_BYTES}"));
+    assert_eq!(swap(&t, "b", 0, &[]).await, "ab 2, cb 7");
+
+    assert_eq!(swap(&t, "a", 3, &[3]).await, "");
+    t.clock.advance(Duration::from_millis(PARCEL_RETURN_MS - 1));
+    assert_eq!(swap(&t, "a", 4, &[4]).await, "");
+    t.clock.advance(Duration::from_millis(1));
+    assert_eq!(swap(&t, "a", 5, &[]).await, "ab 3");
+    assert_eq!(swap(&t, "b", 0, &[]).await, "ab 4");
+
+    assert_eq!(swap(&t, "a", 5, &[5]).await, "");
+    t.clock.advance(Duration::from_millis(PARCEL_KEPT_MS));
+    assert_eq!(swap(&t, "b", 0, &[]).await, "");
+}

@@ -1,0 +1,240 @@
+//! Hints and calls between processes that share only the database.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{
+    Client, DurableActor, DurableContext, Handles, JobState, MeshBuilder, Singleton,
+    SingletonMessage,
+};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::postgres::{PostgresOptions, PostgresStore};
+use meshwork_protocol::hint::{Hint, client_name};
+use meshwork_protocol::jobs::nudge::Notice;
+use meshwork_protocol::store::relay::SendHints;
+use meshwork_test_support::postgres::{PoolMode, Pooler};
+use meshwork_test_support::stores::SERVER;
+use meshwork_test_support::wait::{LIMIT, eventually};
+use serde::{Deserialize, Serialize};
+use tokio_postgres::{AsyncMessage, NoTls};
+
+use super::fixtures::database;
+
+/// Waits for its cancellation, or returns at once.
+#[derive(Serialize, Deserialize)]
+struct Work(bool);
+
+impl Job for Work {
+    const NAME: &'static str = "work";
+    type Output = ();
+}
+
+async fn work(Work(waits): Work, cx: JobContext) -> Result<(), JobError> {
+    if waits {
+        cx.cancelled().await;
+        return Err(JobError::retry("cancelled"));
+    }
+    Ok(())
+}
+
+#[derive(actix::Message, Serialize, Deserialize)]
+#[rtype(result = "String")]
+struct Append(String);
+
+impl SingletonMessage for Append {
+    const NAME: &'static str = "append";
+}
+
+impl Job for Append {
+    const NAME: &'static str = "append";
+    type Output = String;
+}
+
+/// Serves both as a singleton and as a durable actor.
+#[derive(Default, Serialize, Deserialize)]
+struct Text(String);
+
+impl actix::Actor for Text {
+    type Context = actix::Context<Self>;
+}
+
+impl actix::Handler<Append> for Text {
+    type Result = String;
+
+    fn handle(&mut self, Append(more): Append, _: &mut Self::Context) -> String {
+        self.0.push_str(&more);
+        self.0.clone()
+    }
+}
+
+impl DurableActor for Text {
+    const NAME: &'static str = "text";
+}
+
+impl Handles<Append> for Text {
+    async fn handle(
+        &mut self,
+        Append(more): Append,
+        _: &mut DurableContext<Self>,
+    ) -> Result<String, JobError> {
+        self.0.push_str(&more);
+        Ok(self.0.clone())
+    }
+}
+
+fn node(name: &str, store: &Store) -> MeshBuilder {
+    Mesh::builder(name).store(store.clone()).status_socket(None)
+}
+
+/// Starts the node `worker`, which runs everything, and the unlinked node `caller`, which runs nothing.
+async fn pair(store: &Store) -> (Mesh, Mesh) {
+    let text = Singleton::new("text", |_| Text::default()).message::<Append>();
+    let worker = node("worker", store).job(work).actor::<Text, Append>().singleton_with(text);
+    let worker = worker.start().await.unwrap();
+    let caller =
+        node("caller", store).job(work).actor::<Text, Append>().slots(0).start().await.unwrap();
+    // A reply shows that the caller knows the worker.
+    assert_eq!(
+        caller.call_singleton_within("text", Append(String::new()), LIMIT).await,
+        Ok(String::new())
+    );
+    (worker, caller)
+}
+
+/// Records the notifications for nodes.
+struct Log {
+    lines: Rc<RefCell<Vec<String>>>,
+    sql: tokio_postgres::Client,
+}
+
+impl Log {
+    async fn open(url: &str) -> Self {
+        let (sql, mut connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+        let lines = Rc::<RefCell<Vec<String>>>::default();
+        let sink = lines.clone();
+        actix_rt::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
+                if let AsyncMessage::Notification(it) = message {
+                    sink.borrow_mut().push(it.payload().into());
+                }
+            }
+        });
+        sql.batch_execute("LISTEN meshwork").await.unwrap();
+        Self { lines, sql }
+    }
+
+    fn has(&self, text: &str) -> bool {
+        self.lines.borrow().iter().any(|line| line.contains(text))
+    }
+
+    async fn shows(&self, text: &str) {
+        eventually(text, async || self.has(text)).await;
+    }
+}
+
+async fn reaches(mesh: &Mesh, job: &Ticket<Work>, state: JobState) {
+    eventually("the job's state", async || {
+        mesh.lookup(vec![job.id()]).await.unwrap()[0].state == state
+    })
+    .await;
+}
+
+#[actix::test]
+async fn singletons_and_actors_answer_unlinked_nodes_with_and_without_notifications() {
+    let (pooler, folder) =
+        (Pooler::start(&SERVER, PoolMode::Transaction), tempfile::tempdir().unwrap());
+    let stores = [
+        Store::postgres(&format!("{}&schema=jobs", SERVER.url(&database(&SERVER)))).unwrap(),
+        Store::postgres(&pooler.url(&database(&SERVER))).unwrap(),
+        Store::sqlite(folder.path().join("jobs.db")),
+    ];
+    let checks = stores.map(async |store| {
+        let ((worker, caller), mut all) = (pair(&store).await, String::new());
+        // The second is too large for a notification.
+        for more in ["a".to_owned(), "é".repeat(20_000)] {
+            all.push_str(&more);
+            let message = Text::message("key", &Append(more.clone()));
+            assert!(caller.call(message).await.unwrap() == all);
+            assert!(
+                caller.call_singleton_within("text", Append(more), LIMIT).await.unwrap() == all
+            );
+        }
+        tokio::join!(worker.shutdown(Duration::ZERO), caller.shutdown(Duration::ZERO));
+    });
+    futures_util::future::join_all(checks).await;
+}
+
+#[actix::test]
+async fn cancellations_and_awaited_outcomes_are_notified_but_nothing_else() {
+    let url = SERVER.url(&database(&SERVER));
+    let (store, log) = (Store::postgres(&url).unwrap(), Log::open(&url).await);
+    let ((worker, caller), client) =
+        (pair(&store).await, Client::connect(store.clone()).await.unwrap());
+    let unawaited = caller.enqueue(Enqueue::new(&Work(false))).await.unwrap();
+    reaches(&worker, &unawaited, JobState::Succeeded).await;
+    caller.call_singleton("text", Append("secret".into())).await.unwrap();
+
+    for canceller in ["caller", "(enqueue)"] {
+        let job = caller.enqueue(Enqueue::new(&Work(true))).await.unwrap();
+        reaches(&worker, &job, JobState::Running).await;
+        let cancel = async {
+            log.shows(&format!("sql hint caller watch {}", job.id())).await;
+            log.shows(&format!(") watch {}", job.id())).await;
+            if canceller == "caller" {
+                caller.cancel(&job).await
+            } else {
+                client.cancel(&job).await
+            }
+        };
+        let results = tokio::join!(caller.outcome(&job), client.outcome(&job), cancel);
+        assert_eq!(results, (Ok(Outcome::Cancelled), Ok(Outcome::Cancelled), Ok(true)));
+        log.shows(&format!("worker hint {canceller} cancelled")).await;
+        log.shows(&format!("caller hint worker finished {}", job.id())).await;
+    }
+    assert!(!log.has(&unawaited.id().to_string()) && !log.has("secret"));
+}
+
+#[actix::test]
+async fn linked_nodes_send_no_hint_through_the_store() {
+    let url = SERVER.url(&database(&SERVER));
+    let store = Store::postgres(&url).unwrap();
+    let worker = node("worker", &store).job(work).start().await.unwrap();
+    let caller = node("caller", &store).job(work).slots(0).seed(worker.gossip_addr().to_string());
+    let caller = caller.start().await.unwrap();
+    eventually("they are linked", async || {
+        [&worker, &caller].iter().all(|it| it.members().present().count() == 2)
+    })
+    .await;
+    caller.call(Enqueue::new(&Work(false))).await.unwrap();
+    let log = Log::open(&url).await;
+    for _ in 0..5 {
+        caller.call(Enqueue::new(&Work(false))).await.unwrap();
+    }
+    log.sql.batch_execute("NOTIFY meshwork, 'the end'").await.unwrap();
+    log.shows("the end").await;
+    assert!(!log.has(" hint "), "{:?}", log.lines);
+}
+
+#[actix::test]
+async fn client_receives_hints_on_its_own_channel_also_after_a_lost_connection() {
+    let (database, name) = (database(&SERVER), client_name(1));
+    let store =
+        PostgresStore::open(PostgresOptions::new(&SERVER.url(&database)).unwrap()).await.unwrap();
+    let mut notices = store.client_notices(&name);
+    let store = StoreHandle::of(&store.start_fair().into_addr());
+    for _ in 0..2 {
+        let jobs = vec![meshwork::JobId::new(); 64];
+        let finished = Hint::Finished(jobs.clone());
+        let hints = vec![(None, Hint::Watch(jobs)), (Some(name.clone()), finished.clone())];
+        assert_eq!(store.call(SendHints { from: name.clone(), hints }).await, Ok(true));
+        let notice = tokio::time::timeout(LIMIT, notices.next()).await.unwrap();
+        assert_eq!(notice, Some(Notice::Hint(name.clone(), finished)));
+        let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+            WHERE datname = current_database() AND pid <> pg_backend_pid()";
+        SERVER.ask(&database, cut);
+    }
+}
