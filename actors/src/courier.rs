@@ -2,10 +2,12 @@
 //!
 //! It owns a queue and an outgoing stream for each peer that is in use. It receives [`Dispatch`] from
 //! the services, and [`Attach`] from the steal port's listener for each incoming stream. It sends
-//! `Parcels`, [`Unsent`] and `LinkLost` to the services. If it dies, the node stops.
+//! `Parcels`, [`Unsent`] and `LinkLost` to the services, and passes the payloads for unlinked nodes to
+//! `Relay`. If it dies, the node stops.
 
 pub mod inbound;
 mod outbound;
+pub mod relay;
 pub mod services;
 #[cfg(test)]
 mod tests;
@@ -41,6 +43,8 @@ pub struct Setup {
     pub table: Arc<ArcSwap<MemberTable>>,
     /// Opens the connections.
     pub connector: Arc<dyn Connector>,
+    /// `Relay`. Without it, a peer that is not a member is unreachable.
+    pub relay: Option<Recipient<Dispatch>>,
     /// `LeaseKeeper`, which is notified of failed connections.
     pub links: Option<Recipient<LinkObserved>>,
 }
@@ -66,6 +70,11 @@ impl Courier {
     pub fn new(setup: Setup, services: Services) -> Self {
         let (outgoing, incoming, backoffs) = Default::default();
         Self { setup, services: Arc::new(services), outgoing, incoming, backoffs }
+    }
+
+    fn is_linked(&self, node: &NodeId) -> bool {
+        self.setup.table.load().get(node).is_some_and(Member::is_present)
+            && !self.setup.endpoint.identity.links().is_unlinked(node)
     }
 
     /// Returns the queue for `to`, unless that peer is absent or in backoff.
@@ -144,6 +153,9 @@ impl Handler<Dispatch> for Courier {
     type Result = ();
 
     fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
+        if let Some(relay) = self.setup.relay.as_ref().filter(|_| !self.is_linked(&to)) {
+            return relay.do_send(Dispatch { to, service, payloads });
+        }
         let (cause, payloads) = match self.queue(&to, ctx) {
             Some(queue) => (UnsentCause::Full, queue.push(service, payloads)),
             None => (UnsentCause::Unreachable, payloads),

@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::membership::member_table::MemberTable;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
+use crate::runtime::identity::Identity;
 use crate::singletons::host::Host;
 use crate::singletons::messages::{AwaitSingletons, CallSingleton, Caller, Incoming};
 use crate::store::messages::{AskStore, Call};
@@ -38,8 +39,8 @@ use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCaus
 /// What the router is built with.
 pub struct Setup {
     /// This node.
-    pub me: NodeId,
-    /// The nodes that can be called.
+    pub identity: Arc<Identity>,
+    /// The members.
     pub table: Arc<ArcSwap<MemberTable>>,
     /// `Courier`.
     pub dispatch: Recipient<Dispatch>,
@@ -49,7 +50,9 @@ pub struct Setup {
 
 impl Setup {
     fn is_live(&self, node: &NodeId) -> bool {
-        *node == self.me || self.table.load().get(node).is_some_and(Member::is_present)
+        *node == self.identity.node
+            || self.identity.links().is_unlinked(node)
+            || self.table.load().get(node).is_some_and(Member::is_present)
     }
 }
 
@@ -73,7 +76,7 @@ impl SingletonRouter {
     }
 
     fn send(&mut self, to: NodeId, payload: Payload, ctx: &mut FairContext<Self>) {
-        if to == self.setup.me {
+        if to == self.setup.identity.node {
             return self.receive(to, payload, ctx);
         }
         let payloads = vec![codec::encode(&payload)];

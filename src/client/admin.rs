@@ -98,8 +98,9 @@ impl Client {
 
     /// Cancels a job. Returns `false` if the job has already finished or is not in the store.
     ///
-    /// A job that has not started is cancelled immediately. The node of a running job notices at its
-    /// next lease renewal, within 5 s by default, and then proceeds as for
+    /// A job that has not started is cancelled immediately. The node of a running job is notified
+    /// through PostgreSQL. On SQLite or behind a pooler, it notices at its next lease renewal, within
+    /// 5 s by default. It then proceeds as for
     /// [`Mesh::cancel`](crate::Mesh::cancel).
     pub async fn cancel<J: Job>(&self, ticket: &Ticket<J>) -> Result<bool, StoreError> {
         Ok(!self.cancel_all(vec![ticket.id()]).await?.is_empty())
@@ -107,7 +108,12 @@ impl Client {
 
     /// Cancels several jobs, and returns the ids of those that had not yet finished.
     pub async fn cancel_all(&self, jobs: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
-        self.admin()?.apply(BulkAction::Cancel, jobs).await
+        let cancelled = self.admin()?.apply(BulkAction::Cancel, jobs).await?;
+        for job in &cancelled {
+            // If the queue is full, the next poll answers this client's waiting callers.
+            let _ = self.0.connection.cancelled.try_send(*job);
+        }
+        Ok(cancelled)
     }
 
     /// Requeues a dead, cancelled or halted job. Returns `false` if the job was not requeued.

@@ -8,6 +8,9 @@ use futures_util::future::BoxFuture;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::notices::Notices;
+use meshwork_protocol::hint::client_name;
+use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::limits::LOOKUP_TURNS_MAX;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -22,6 +25,8 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct Connection {
     pub(super) store: StoreHandle,
     pub(super) awaits: mpsc::Sender<Awaited>,
+    /// The jobs that this client has cancelled, which its callers may await.
+    pub(super) cancelled: mpsc::Sender<JobId>,
     /// The thread drops the receiver once it has closed the store.
     is_closing: watch::Sender<bool>,
 }
@@ -43,21 +48,23 @@ impl Connection {
     ) -> Result<Self, StoreError> {
         let (mut opened, handle) = oneshot::channel();
         let (awaits, awaited) = mpsc::channel(LOOKUP_TURNS_MAX);
+        let (cancelled, cancellations) = mpsc::channel(LOOKUP_TURNS_MAX);
         let (is_closing, mut closing) = watch::channel(false);
         let serve = async move || {
             let is_own = !matches!(store.0, StoreKind::Shared(_));
+            let name = client_name(fastrand::u64(..));
             let started = tokio::select! {
-                started = start(store.0, may_upgrade, wait) => started,
+                started = start(store.0, &name, may_upgrade, wait) => started,
                 () = opened.closed() => return,
             };
-            let store = match started {
-                Ok(store) => store,
+            let (store, notices) = match started {
+                Ok(started) => started,
                 Err(error) => return drop(opened.send(Err(error))),
             };
             // If the caller has given up, the channels below are closed too.
             drop(opened.send(Ok(store.clone())));
             tokio::select! {
-                () = outcomes::serve(&store, awaited) => {}
+                () = outcomes::serve(&store, name, notices, awaited, cancellations) => {}
                 _ = closing.changed() => {}
             }
             if is_own {
@@ -69,7 +76,7 @@ impl Connection {
             StoreError::Failed(format!("failed to start the client's thread: {error}"))
         })?;
         let store = handle.await.unwrap_or(Err(StoreError::Stopped))?;
-        Ok(Self { store, awaits, is_closing })
+        Ok(Self { store, awaits, cancelled, is_closing })
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -89,11 +96,12 @@ impl Connection {
 )]
 async fn start(
     store: StoreKind,
+    name: &NodeId,
     may_upgrade: bool,
     wait: Duration,
-) -> Result<StoreHandle, StoreError> {
+) -> Result<(StoreHandle, Option<Notices>), StoreError> {
     match store {
-        StoreKind::Shared(handle) => Ok(*handle),
+        StoreKind::Shared(handle) => Ok((*handle, None)),
         StoreKind::Memory(_) => Err(StoreError::Unusable(
             "an in-memory store is visible only to its own node; give the client the SQLite file \
              or the PostgreSQL database that the nodes use"
@@ -112,7 +120,7 @@ async fn start(
                     opened => opened,
                 };
             let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
-            Ok(StoreHandle::of(&store.start_fair().into_addr()))
+            Ok((StoreHandle::of(&store.start_fair().into_addr()), None))
         }
         #[cfg(feature = "postgres")]
         StoreKind::Postgres(options) => {
@@ -126,7 +134,8 @@ async fn start(
                 opened => opened,
             };
             let store = store.map_err(|error| StoreError::Unusable(error.to_string()))?;
-            Ok(StoreHandle::of(&store.start_fair().into_addr()))
+            let notices = store.client_notices(name);
+            Ok((StoreHandle::of(&store.start_fair().into_addr()), Some(notices)))
         }
     }
 }

@@ -186,7 +186,10 @@ impl Client {
 
     /// Waits until the job has finished, and returns its outcome.
     ///
-    /// The client polls the store. It first looks up a job that has just been enqueued after about the
+    /// On PostgreSQL, the node that finishes the job notifies the client.
+    ///
+    /// On SQLite or behind a pooler, the client polls the store.
+    /// It first looks up a job that has just been enqueued after about the
     /// time that jobs of its type have recently taken, or 25 ms at most, and any other job at once. It
     /// then polls less and less often, down to once per second.
     ///

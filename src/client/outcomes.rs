@@ -1,4 +1,4 @@
-//! Drives [`Outcomes`] for a client, so that all waiting callers share their lookups.
+//! Drives [`Outcomes`] for a client, so that all waiting callers share their lookups and watches.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -6,16 +6,19 @@ use std::future::pending;
 use actix_rt::time::sleep;
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
-use meshwork_actors::jobs::detached::origin;
 use meshwork_actors::jobs::messages::OutcomeError;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::id::JobId;
+use meshwork_actors::store::notices::Notices;
+use meshwork_protocol::hint::Hint;
+use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::Recorded;
+use meshwork_protocol::jobs::nudge::Notice;
 use meshwork_protocol::jobs::outcomes::{Answer, Effect, Input, Outcomes, WaiterId};
 use meshwork_protocol::limits::LOOKUP_JOBS_MAX;
 use meshwork_protocol::machine::Machine;
-use meshwork_protocol::store::{Lookup, StoreError};
+use meshwork_protocol::relay::notifier::Notifier;
+use meshwork_protocol::store::{Cancelled, Lookup, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
 type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
@@ -24,13 +27,25 @@ type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
 pub(super) type Awaited = (JobId, Option<&'static str>, Caller);
 
 /// Answers callers until `awaited` is closed or the store is permanently unavailable.
-pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Awaited>) {
-    let mut outcomes = Outcomes::without_hints(origin(), Clock.now());
+pub(super) async fn serve(
+    store: &StoreHandle,
+    name: NodeId,
+    mut notices: Option<Notices>,
+    mut awaited: mpsc::Receiver<Awaited>,
+    mut cancelled: mpsc::Receiver<JobId>,
+) {
+    let mut outcomes = Outcomes::without_hints(name.clone(), Clock.now());
+    outcomes.set_watching(notices.is_some());
+    let (mut notifier, mut notify) = (Notifier::new(name), Box::pin(Fuse::terminated()));
     let mut callers = HashMap::<WaiterId, Caller>::new();
     let (mut arrived, mut last_waiter) = (Vec::new(), 0);
     let (mut lookup, mut asked) = (Box::pin(Fuse::terminated()), Vec::new());
     loop {
-        let delay = outcomes.poll_timeout().map(|at| at.saturating_since(Clock.now()));
+        if let Some(hints) = notifier.take(Clock.now()) {
+            notify.set(store.call(hints).fuse());
+        }
+        let deadline = outcomes.poll_timeout().into_iter().chain(notifier.next_deadline()).min();
+        let delay = deadline.map(|at| at.saturating_since(Clock.now()));
         let timer = async {
             match delay {
                 Some(delay) => sleep(delay).await,
@@ -49,6 +64,19 @@ pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Await
                 }
                 let asked = std::mem::take(&mut asked);
                 outcomes.handle(Clock.now(), Input::LookedUp { asked, answer });
+            }
+            is_reachable = &mut notify => {
+                notifier.sent();
+                if is_reachable == Ok(false) {
+                    outcomes.set_watching(false);
+                }
+            }
+            Some(jobs) = finished(notices.as_mut()) => {
+                outcomes.handle(Clock.now(), Input::EndedElsewhere(jobs));
+            }
+            Some(job) = cancelled.recv() => {
+                let jobs = Cancelled { ended: vec![job], running: Vec::new() };
+                outcomes.handle(Clock.now(), Input::Cancelled(jobs));
             }
             () = timer => {}
         }
@@ -79,6 +107,7 @@ pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Await
                     asked.clone_from(&jobs);
                     lookup.set(store.call(Lookup { jobs }).fuse());
                 }
+                Effect::Relay(to, hint) => notifier.push(to, hint),
                 Effect::FindAbandoned => {
                     let gone = callers.extract_if(|_, caller| caller.is_closed());
                     outcomes
@@ -87,6 +116,16 @@ pub(super) async fn serve(store: &StoreHandle, mut awaited: mpsc::Receiver<Await
                 // These follow only from jobs that end or are cancelled on a node.
                 Effect::Tell { .. } | Effect::TellCancelled { .. } => {}
             }
+        }
+    }
+}
+
+/// Returns the next watched jobs that have finished, or `None` if the store sends no hints.
+async fn finished(notices: Option<&mut Notices>) -> Option<Vec<JobId>> {
+    let notices = notices?;
+    loop {
+        if let Notice::Hint(_, Hint::Finished(jobs)) = notices.next().await? {
+            return Some(jobs);
         }
     }
 }

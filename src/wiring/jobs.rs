@@ -64,6 +64,7 @@ impl Recipients {
                 w.writes(from, &shared.metrics),
                 w.reads(from, &shared.table),
                 transmit,
+                w.recipient(from, &to.relay),
             )
         };
         Self {

@@ -171,7 +171,7 @@ pub(crate) enum WireError {
 }
 
 /// Makes every address, then every recipient, then every actor.
-pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
+pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
     let mut wiring = Wiring::default();
     let w = &mut wiring;
     if let Some(name) = parts.own_store {
@@ -201,6 +201,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let durable = durable::Recipients::new(w, &unstarted, &store);
     let host_store = durable.host.store.clone();
     let courier = courier::connect(w, &unstarted, &shared);
+    let relay =
+        courier::connect_relay(w, &unstarted, &shared, &store, parts.setup.notices.as_mut());
     let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
@@ -273,6 +275,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         Overseer::new(stop_sender, seeding_sender, drain_sender, reports, register_again)
     }));
     running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
+    running.push(unstarted.relay.start(&arbiters.work, &deaths, relay));
     let durable = Durable {
         unstarted: unstarted.durable,
         recipients: durable,

@@ -69,7 +69,7 @@ impl Singletons {
         });
         let hosts = hosts.zip(arbiters.tenants.iter().cloned().cycle()).collect();
         let setup = Setup {
-            me: identity.node.clone(),
+            identity,
             table: w.reads(ROUTER, &shared.table),
             dispatch: w.recipient(ROUTER, &to.courier),
             read: store.read,

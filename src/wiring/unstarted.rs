@@ -4,6 +4,7 @@
 //! with no second initialization step.
 
 use meshwork_actors::courier::Courier;
+use meshwork_actors::courier::relay::Relay;
 use meshwork_actors::durable::actor_host::ActorHost;
 use meshwork_actors::durable::actor_shard::ActorShard;
 use meshwork_actors::jobs::deque_owner::DequeOwner;
@@ -30,6 +31,7 @@ pub(super) struct UnstartedNode {
     pub(super) jobs: Jobs,
     pub(super) durable: Durable,
     pub(super) courier: Unstarted<Courier>,
+    pub(super) relay: Unstarted<Relay>,
     pub(super) singletons: Unstarted<SingletonRouter>,
 }
 
@@ -80,6 +82,7 @@ impl UnstartedNode {
                 shards: w.actors("ActorShard", ACTORS, 1_024, arbiters.actors.len()),
             },
             courier: w.actor("Courier", WORK, 1_024),
+            relay: w.actor("Relay", WORK, 4_096),
             singletons: w.actor("SingletonRouter", WORK, 1_024),
         }
     }

@@ -10,7 +10,7 @@ use crate::actors::recorded;
 use crate::sources::{crates, is_test};
 
 /// Recipients that are not of the wiring: the file, the message, and where it comes from.
-const GIVEN_LATER: [(&str, &str, &str); 4] = [
+const GIVEN_LATER: [(&str, &str, &str); 5] = [
     ("actors/src/admin/mod.rs", "CancelJobs", "held by the `Mesh` handle, which is not an actor"),
     (
         "actors/src/jobs/steal_session.rs",
@@ -18,6 +18,7 @@ const GIVEN_LATER: [(&str, &str, &str); 4] = [
         "the stealer's own, for the task that reads an offer",
     ),
     ("actors/src/membership/hints.rs", "Transmit", "recorded for each actor that has hints"),
+    ("actors/src/membership/hints.rs", "RelayHint", "recorded for each actor that has hints"),
     ("actors/src/runtime/subscribers.rs", "S", "from a message of a subscriber"),
 ];
 
@@ -70,7 +71,7 @@ impl<'ast> Visit<'ast> for Holder {
     fn visit_type_path(&mut self, item: &'ast TypePath) {
         let name = last(&item.path);
         if self.in_field && name == "Hints" {
-            self.messages.insert("Transmit".into());
+            self.messages.extend(["Transmit", "RelayHint"].map(String::from));
         }
         if self.in_field && name == "Arc" {
             let mut state = Innermost::default();

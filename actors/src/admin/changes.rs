@@ -6,10 +6,12 @@
 use std::collections::{BTreeSet, HashMap};
 
 use actix_rt::time::{Instant, sleep};
-use meshwork_protocol::id::JobId;
+use meshwork_protocol::hint::Hint;
+use meshwork_protocol::id::{JobId, NodeId};
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::bulk::pause_after;
 use meshwork_protocol::store::limits::{BULK_STEP_MAX, BULK_TIME_MAX, LIST_MAX};
+use meshwork_protocol::store::relay::SendHints;
 use meshwork_protocol::store::replay::Refusal;
 use meshwork_protocol::store::search::{Scanned, Walk};
 use meshwork_protocol::store::waits::Wait;
@@ -20,6 +22,7 @@ use meshwork_protocol::store::{
 };
 
 use super::Admin;
+use crate::jobs::detached::origin;
 use crate::jobs::messages::CancelJobs;
 
 const CHANGING: &str = "it was being changed by another request; try again";
@@ -39,8 +42,6 @@ pub struct Skipped {
 
 impl Admin<'_> {
     /// Applies `action` to `jobs` in one step, and returns those that it has changed.
-    ///
-    /// Without a local node, a cancelled job's node finds out at its next lease renewal.
     pub async fn apply(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let changed = match (action, self.node) {
             (BulkAction::Retry, _) => self.requeue(jobs).await?,
@@ -50,6 +51,7 @@ impl Admin<'_> {
             }
             (BulkAction::Cancel, None) => {
                 let Cancelled { ended, running } = self.store.call(Cancel { jobs }).await?;
+                self.hint_cancelled(&running).await;
                 ended.into_iter().chain(running.into_iter().map(|(job, _)| job)).collect()
             }
             (BulkAction::Delete, _) => {
@@ -61,6 +63,15 @@ impl Admin<'_> {
             self.wake();
         }
         Ok(changed)
+    }
+
+    /// Notifies the nodes that run cancelled jobs. If that fails, they find out at their next lease renewal.
+    async fn hint_cancelled(self, running: &[(JobId, NodeId)]) {
+        let nodes: BTreeSet<NodeId> = running.iter().map(|it| it.1.clone()).collect();
+        let hints: Vec<_> = nodes.into_iter().map(|it| (Some(it), Hint::Cancelled)).collect();
+        if !hints.is_empty() {
+            drop(self.store.call(SendHints { from: origin(), hints }).await);
+        }
     }
 
     /// Requeues dead and cancelled jobs, and resumes halted flows.

@@ -99,6 +99,7 @@ impl Node {
             endpoint: endpoint.clone(),
             table: table.clone(),
             connector: dials.clone(),
+            relay: None,
             links: None,
         };
         let courier = Courier::new(setup, Services(services.into())).start_fair().into_addr();

@@ -7,7 +7,7 @@
 //!
 //! - [`Await`], [`AwaitWithin`], [`CancelJobs`] and [`SubscribeJobs`] from callers;
 //! - [`JobEvent`], [`JobEvents`] and [`MessageEvents`] from this node's actors;
-//! - [`EndedElsewhere`] from the gossip socket;
+//! - [`EndedElsewhere`] from the gossip socket, and [`Watched`] from the relay;
 //! - [`ExpectPass`] and [`ExpectPasses`] from `PassSubmitter`, and [`Completed`] from the pass
 //!   client's collector thread.
 //!
@@ -17,6 +17,7 @@
 //! - a `Finished` hint to the node that accepted a job, when the job finishes on this node;
 //! - a `Cancelled` hint to the node that runs a cancelled job, or [`JobCancelled`] if that is this
 //!   node;
+//! - watches, and the hints that answer them, to the relay;
 //! - job events to subscribers.
 
 use std::collections::HashMap;
@@ -40,7 +41,7 @@ use crate::jobs::messages::{
     Await, AwaitWithin, CancelJobs, JobEvent, JobEvents, MessageEvents, OutcomeError, SubscribeJobs,
 };
 use crate::membership::hints::Hints;
-use crate::membership::messages::{EndedElsewhere, JobCancelled};
+use crate::membership::messages::{EndedElsewhere, JobCancelled, RelayHint, Watched};
 #[cfg(target_os = "linux")]
 use crate::passes::{
     awaits::PassAwaits,
@@ -147,6 +148,11 @@ impl Carrier for ResultCollector {
         &mut self.driver
     }
 
+    fn refresh(&mut self) {
+        let has_unlinked = self.recipients.as_ref().is_some_and(|it| it.hints.has_unlinked());
+        self.driver.machine_mut().set_watching(has_unlinked);
+    }
+
     fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
         match effect {
             Effect::Answer { waiter, answer } => {
@@ -182,6 +188,11 @@ impl Carrier for ResultCollector {
                     cancelled.do_send(JobCancelled);
                 } else {
                     hints.send(&node, Body::Cancelled);
+                }
+            }
+            Effect::Relay(to, hint) => {
+                if let Some(Recipients { hints, .. }) = &self.recipients {
+                    hints.relay(RelayHint::Hint(to, hint));
                 }
             }
             Effect::FindAbandoned => {
@@ -291,6 +302,14 @@ impl Handler<EndedElsewhere> for ResultCollector {
 
     fn handle(&mut self, EndedElsewhere { jobs }: EndedElsewhere, ctx: &mut Self::Context) {
         self.input(Input::EndedElsewhere(jobs), ctx);
+    }
+}
+
+impl Handler<Watched> for ResultCollector {
+    type Result = ();
+
+    fn handle(&mut self, Watched { by, jobs }: Watched, ctx: &mut Self::Context) {
+        self.input(Input::Watched(by, jobs), ctx);
     }
 }
 
@@ -432,12 +451,12 @@ mod tests {
         let (identity, metrics) = (Arc::new(identity), Arc::<Metrics>::default());
         let silent = Silent.start_fair().into_addr();
         let table = Arc::new(ArcSwap::from_pointee(MemberTable::default()));
-        let transmit = silent.clone().recipient();
+        let (transmit, relay) = (silent.clone().recipient(), silent.clone().recipient());
         let recipients = Recipients {
             lookup: silent.clone().recipient(),
             cancel: silent.clone().recipient(),
             cancelled: silent.recipient(),
-            hints: Hints::new(identity.clone(), metrics.clone(), table, transmit),
+            hints: Hints::new(identity.clone(), metrics.clone(), table, transmit, relay),
         };
         ResultCollector::new(&identity, metrics, recipients).start_fair().into_addr()
     }

@@ -4,7 +4,8 @@
 //! the node stops.
 //!
 //! It receives datagrams and connections from the network, [`SetKeyring`] from the node,
-//! [`Transmit`] from the prober, and [`Dial`] from the prober and the membership store.
+//! [`Relayed`] from the relay, [`Transmit`] from the prober,
+//! and [`Dial`] from the prober and the membership store.
 //!
 //! It sends [`Received`] to the prober, [`PeerRequest`] to the membership store, and each hint to
 //! the actor that handles it. If the recipient's mailbox is full, the datagram is dropped and
@@ -21,6 +22,7 @@ use actix::prelude::*;
 use actix_rt::time::{sleep, timeout};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, stream};
+use meshwork_protocol::id::Generation;
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::limits::{DATAGRAM_BYTES_MAX, FINISHED_IDS_MAX, RECEIVE_BUFFER_BYTES};
 use meshwork_protocol::links::Observation;
@@ -34,8 +36,8 @@ use meshwork_protocol::wire::stream::{
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::membership::messages::{
-    Dial, EndedElsewhere, JobCancelled, LinkObserved, Nudged, PeerRequest, Received, SetKeyring,
-    SurplusHinted, Surveyed, Transmit,
+    Dial, EndedElsewhere, JobCancelled, LinkObserved, Nudged, PeerRequest, Received, Relayed,
+    SetKeyring, SurplusHinted, Surveyed, Transmit,
 };
 use crate::runtime::clock::Clock;
 use crate::transport::channel::Endpoint;
@@ -260,6 +262,17 @@ impl StreamHandler<Arrived> for GossipSocket {
                 tracing::debug!(%from, %error, "datagram dropped");
             }
         }
+    }
+}
+
+impl Handler<Relayed> for GossipSocket {
+    type Result = ();
+
+    fn handle(&mut self, Relayed { from, body }: Relayed, _: &mut Self::Context) {
+        // Only probes need their sender's generation and address, and those are never relayed.
+        let from = Sender { node: from, generation: Generation::default() };
+        let datagram = Datagram { from, body, updates: Vec::new(), loads: Vec::new() };
+        self.route(SocketAddr::from(([0, 0, 0, 0], 0)), datagram);
     }
 }
 

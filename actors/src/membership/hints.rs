@@ -1,17 +1,18 @@
-//! Sends hints: best-effort notifications to one peer, each in a single datagram.
+//! Sends hints: best-effort notifications to one peer, each in a single datagram or through the store.
 //!
 //! A lost hint delays work by one poll interval, but never loses a job. Hints are therefore
-//! dropped, and counted, if the gossip socket's mailbox is full.
+//! dropped, and counted, if the mailbox of the gossip socket or the relay is full.
 
 use std::sync::Arc;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use meshwork_protocol::id::NodeId;
+use meshwork_protocol::relay::route::is_relayed;
 use meshwork_protocol::wire::datagram::{Addressee, Body, Writer};
 
 use crate::membership::member_table::MemberTable;
-use crate::membership::messages::Transmit;
+use crate::membership::messages::{RelayHint, Transmit};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
 
@@ -22,6 +23,7 @@ pub struct Hints {
     metrics: Arc<Metrics>,
     table: Arc<ArcSwap<MemberTable>>,
     transmit: Recipient<Transmit>,
+    relay: Recipient<RelayHint>,
 }
 
 impl Hints {
@@ -31,19 +33,36 @@ impl Hints {
         metrics: Arc<Metrics>,
         table: Arc<ArcSwap<MemberTable>>,
         transmit: Recipient<Transmit>,
+        relay: Recipient<RelayHint>,
     ) -> Self {
-        Self { identity, metrics, table, transmit }
+        Self { identity, metrics, table, transmit, relay }
     }
 
-    /// Sends `body` to `node` if it is present.
+    /// Sends `body` to `node` by the route that reaches it.
     pub fn send(&self, node: &NodeId, body: Body) {
-        let table = self.table.load();
-        if let Some(member) = table.get(node).filter(|m| m.is_present()) {
+        let (table, links) = (self.table.load(), self.identity.links());
+        if let Some(member) =
+            table.get(node).filter(|m| m.is_present() && links.takes_datagrams(node))
+        {
             let message = Writer::new(self.identity.sender(), body).finish();
             let addressee = Addressee { node: node.clone(), generation: member.generation };
             if self.transmit.try_send(Transmit { to: member.gossip, addressee, message }).is_err() {
                 self.metrics.datagrams_dropped.increment();
             }
+        } else if is_relayed(&links, node, &body) {
+            self.relay(RelayHint::Body(node.clone(), body));
         }
+    }
+
+    /// Sends a hint through the store.
+    pub fn relay(&self, hint: RelayHint) {
+        if self.relay.try_send(hint).is_err() {
+            self.metrics.datagrams_dropped.increment();
+        }
+    }
+
+    /// Returns whether any live node is unlinked.
+    pub fn has_unlinked(&self) -> bool {
+        !self.identity.links().is_complete()
     }
 }

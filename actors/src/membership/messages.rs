@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use meshwork_protocol::hint::Hint;
 use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::Nudge;
 use meshwork_protocol::links::{Links, Observation};
@@ -17,7 +18,7 @@ use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipS
 use meshwork_protocol::survey::Survey;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
-use meshwork_protocol::wire::datagram::{Addressee, Datagram, Sender};
+use meshwork_protocol::wire::datagram::{Addressee, Body, Datagram, Sender};
 use meshwork_protocol::wire::stream::{Request, Response};
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
@@ -207,3 +208,33 @@ pub struct LinkObserved(pub Observation);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct LinksChanged(pub Arc<Links>);
+
+/// A request to `Relay` to send a hint through the store.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub enum RelayHint {
+    /// The body of a datagram that would not reach this node.
+    Body(NodeId, Body),
+    /// A hint for one process, or for all nodes.
+    Hint(Option<NodeId>, Hint),
+}
+
+/// A hint that has come through the store, for `GossipSocket` to forward like a datagram.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Relayed {
+    /// The sending node or client.
+    pub from: NodeId,
+    /// The hint.
+    pub body: Body,
+}
+
+/// Another process awaits jobs, for `ResultCollector`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Watched {
+    /// The waiting node or client.
+    pub by: NodeId,
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+}

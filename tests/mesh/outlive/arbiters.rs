@@ -94,8 +94,15 @@ async fn a_handler_that_stops_its_arbiter_ends_its_node_and_the_jobs_go_on_elsew
 #[actix::test]
 async fn each_arbiter_that_stops_ends_its_node_by_name() {
     type Place = fn(Placement, actix_rt::ArbiterHandle) -> Placement;
-    let work =
-        ["ActorHost", "Courier", "DequeOwner", "ResultCollector", "SingletonRouter", "Stealer"];
+    let work = [
+        "ActorHost",
+        "Courier",
+        "DequeOwner",
+        "Relay",
+        "ResultCollector",
+        "SingletonRouter",
+        "Stealer",
+    ];
     let places: [(Place, &[&str]); 4] = [
         (Placement::control, &["Overseer"]),
         (Placement::work, &work),

@@ -73,6 +73,7 @@ impl Jobs {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
                 }
                 Effect::Links(links) => {
+                    self.outcomes.set_watching(!links.is_complete());
                     self.links = links;
                     self.post(Part::Leases, Message::Deque(ToDeque::Links));
                 }

@@ -27,6 +27,7 @@ impl Jobs {
                 Effect::TellCancelled { node } => {
                     self.outputs.push_back(Output::Hint(node, Body::Cancelled));
                 }
+                Effect::Relay(to, hint) => self.outputs.push_back(Output::Relay(to, hint)),
                 // Nobody gives up here.
                 Effect::FindAbandoned => {
                     self.outcomes.handle(now, Input::Abandoned(HashSet::new()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::messages::{Call, Message, Part, RequestId, StepBegan};
 use super::runner::Turn;
+use crate::hint::Hint;
 use crate::id::{Generation, JobId, NodeId, Owner};
 use crate::jobs::outcomes::{Answer, WaiterId};
 use crate::load::Load;
@@ -25,6 +26,8 @@ pub enum Output {
     AskOfSchedules(schedule::messages::Call),
     /// A hint to a peer, by datagram.
     Hint(NodeId, Body),
+    /// A hint through the store, to one node or to all.
+    Relay(Option<NodeId>, Hint),
     /// A frame to the host of a peer's actors.
     Frame(NodeId, crate::durable::Frame),
     /// The result of a call that was never a stored message.

@@ -10,6 +10,7 @@ use crate::jobs::lease;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
 use crate::limits::STARTED_AHEAD_WAIT_MAX;
+use crate::relay::route::is_relayed;
 use crate::sim::host::{End, HostIx};
 use crate::sim::jobs::{Act, Call, Jobs, Kind, Message, Output, Part, handlers_of};
 use crate::sim::machines::Input;
@@ -404,6 +405,7 @@ impl World {
             Output::AskBoth(calls) => self.ask_store(host, *calls),
             Output::AskOfSchedules(call) => self.ask_of_schedules(host, call),
             Output::Hint(to, body) => self.hint(host, &to, body),
+            Output::Relay(to, hint) => self.relay_hint(host, to.as_ref(), hint),
             Output::Frame(to, frame) => self.send_to_host(host, &to, &frame),
             Output::Answered(job, result) => self.answered(job, result),
             Output::Steal(victim, seq, max, load) => self.steal(host, &victim, seq, max, load),
@@ -433,7 +435,12 @@ impl World {
     fn hint(&mut self, host: HostIx, to: &NodeId, body: Body) {
         let Some(machines) = &self.hosts[host].machines else { return };
         let Some(jobs) = &machines.jobs else { return };
-        let Some(to) = jobs.address_of(to) else { return };
+        let Some(to) = jobs.address_of(to).filter(|_| jobs.links.takes_datagrams(to)) else {
+            if is_relayed(&jobs.links, to, &body) {
+                self.relay_body(host, Some(to), body);
+            }
+            return;
+        };
         let message = Writer::new(machines.sender(), body).finish();
         self.send(host, to, &message);
     }

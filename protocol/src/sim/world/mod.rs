@@ -6,6 +6,7 @@ mod clients;
 mod faults;
 mod jobs;
 mod links;
+mod relay;
 mod schedules;
 mod streams;
 
