@@ -107,7 +107,7 @@ impl Shared {
             _ => self.admin().apply(action, jobs).await,
         }?;
         if !changed.is_empty() {
-            self.mark(action.mark(&changed));
+            self.mark_job(action.mark(&changed));
         }
         Ok(changed)
     }
@@ -195,6 +195,13 @@ impl Shared {
     pub(super) fn mark(&self, action: String) {
         if let Some(node) = self.source.node() {
             node.history().mark(MarkKind::Action, action);
+        }
+    }
+
+    /// Like [`mark`](Self::mark), for an action on jobs or on one actor.
+    pub(super) fn mark_job(&self, action: String) {
+        if let Some(node) = self.source.node() {
+            node.history().mark(MarkKind::Job, action);
         }
     }
 

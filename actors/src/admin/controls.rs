@@ -78,10 +78,19 @@ impl Admin<'_> {
 
     /// Marks an action on the charts if it `has_changed` anything. The action is done, so errors are ignored.
     pub async fn mark(self, has_changed: bool, text: impl Into<String>) {
+        self.add_mark(has_changed, MarkKind::Action, text.into()).await;
+    }
+
+    /// Like [`mark`](Self::mark), for an action on jobs or on one actor.
+    pub async fn mark_job(self, has_changed: bool, text: impl Into<String>) {
+        self.add_mark(has_changed, MarkKind::Job, text.into()).await;
+    }
+
+    async fn add_mark(self, has_changed: bool, kind: MarkKind, text: String) {
         if has_changed && let Ok(at_ms) = self.store.call(ReadClock).await {
             let (mut writer, mut addition) = (Writer::default(), Rollup::default());
             addition.at_ms = at_ms;
-            addition.mark(Mark { at_ms, kind: MarkKind::Action, text: text.into() });
+            addition.mark(Mark { at_ms, kind, text });
             writer.add(addition);
             writer.flush(self.store, at_ms).await.unwrap_or_default();
         }

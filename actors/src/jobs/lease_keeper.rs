@@ -227,6 +227,7 @@ impl LeaseKeeper {
         self.setup.metrics.leases_reaped.increment();
         self.setup.metrics.jobs_requeued.add(buffered.len() + interrupted.len());
         self.setup.metrics.jobs_failed.add(dead.len());
+        self.setup.metrics.add_interrupted(interrupted.iter().chain(&dead));
         tracing::warn!(
             %from,
             buffered = buffered.len(),
@@ -310,7 +311,8 @@ impl Carrier for LeaseKeeper {
                 self.recipients.generation.do_send(GenerationChanged(generation));
             }
             Effect::Yield { to: by } => self.recipients.notices.do_send(NodeNotice::Fenced { by }),
-            Effect::Requeued { by, jobs, dead } => {
+            Effect::Requeued { by, jobs, begun, dead } => {
+                metrics.add_interrupted(jobs.iter().rev().take(begun).chain(&dead));
                 metrics.jobs_requeued.add(jobs.len());
                 metrics.jobs_failed.add(dead.len());
                 tracing::warn!(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_protocol::durable::HANDED_OVER;
 use meshwork_protocol::fair::Usage;
 use meshwork_protocol::id::{NodeId, Tenant};
 use meshwork_protocol::job::{ClaimedJob, JobSpec, Recorded};
@@ -113,11 +114,12 @@ pub(crate) fn ended(
         Some(_) => metrics.jobs_failed.increment(),
         None => metrics.jobs_retried.add(usize::from(error.is_some())),
     }
+    // A halt, an abort or undecodable data uses no attempt, but is a failure to an operator.
+    let has_failed = has_failed || error.is_some_and(|it| !it.starts_with(HANDED_OVER));
     let queue = job.terms.queue.as_ref();
     if has_failed || matches!(recorded, Some(Recorded::Succeeded(_))) {
         metrics.history().update(job.handler.as_str(), queue_name(queue), |it| {
-            it.runs.observe(ran);
-            it.failed += u64::from(has_failed);
+            it.observe(ran, has_failed);
         });
     }
     if matches!(recorded, Some(Recorded::Succeeded(_))) {

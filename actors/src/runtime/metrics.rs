@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use meshwork_protocol::activity::{Activity, GossipActivity, JobActivity};
 use meshwork_protocol::fair::{Ledger, Usage};
+use meshwork_protocol::history::limits::INTERRUPTED_MAX;
 use meshwork_protocol::history::{Figures, Table};
-use meshwork_protocol::id::Tenant;
+use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::report::Attempts;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,7 @@ macro_rules! counters {
             jobs: Mutex<JobActivity>,
             attempts: Mutex<Attempts>,
             history: Mutex<Table<Figures>>,
+            interrupted: Mutex<Vec<JobId>>,
             unanswered: Mutex<Option<std::time::Instant>>,
             gossip: Mutex<GossipActivity>,
         }
@@ -186,6 +188,18 @@ impl Metrics {
     /// Returns the figures that have not been added to the history yet.
     pub fn history(&self) -> MutexGuard<'_, Table<Figures>> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the jobs whose attempts have ended with a lease, and are not in the history yet.
+    pub fn interrupted(&self) -> MutexGuard<'_, Vec<JobId>> {
+        self.interrupted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds to [`interrupted`](Self::interrupted), as far as there is room.
+    pub fn add_interrupted<'a>(&self, jobs: impl Iterator<Item = &'a JobId>) {
+        let mut all = self.interrupted();
+        all.extend(jobs);
+        all.truncate(INTERRUPTED_MAX);
     }
 
     /// Locks the time of the first lease renewal that was sent since the last successful one.

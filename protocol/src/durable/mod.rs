@@ -28,7 +28,9 @@ pub use cache::Cache;
 pub use decoded::{Codec, Decoded};
 pub use frame::{Frame, Reply};
 pub use host::{Host, HostConfig};
-pub use record::{Record, Timer, Timers, UNREADABLE, address, message_of_timer, type_of};
+pub use record::{
+    HANDED_OVER, Record, Timer, Timers, UNREADABLE, address, message_of_timer, type_of,
+};
 pub use shards::shard_of;
 pub use singleton::Holder;
 pub use turn::{Action, Desk, Failure, Outcome, Ran, Task, Turn};

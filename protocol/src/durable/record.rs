@@ -14,6 +14,9 @@ use crate::job::{Due, JobSpec};
 use crate::store::NewJob;
 use crate::store::limits::LISTED_TIMERS_MAX;
 
+/// The start of the error of a message that moves to a node whose code fits. That is not a failure.
+pub const HANDED_OVER: &str = "left to node ";
+
 /// Part of the error of a message that waits because no node can read its actor's state.
 pub const UNREADABLE: &str = "cannot be read, so its messages wait for a node that can";
 

@@ -4,8 +4,10 @@
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 
+pub mod limits;
 mod period;
 mod rollup;
+mod selection;
 mod slowdown;
 #[cfg(test)]
 mod tests;
@@ -13,4 +15,5 @@ mod view;
 
 pub use period::{Period, WRITE_EVERY_MS};
 pub use rollup::{Figures, Mark, MarkKind, Rollup, Table};
-pub use view::{History, Selection};
+pub use selection::Selection;
+pub use view::History;

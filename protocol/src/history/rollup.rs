@@ -1,36 +1,55 @@
 //! The figures of the whole mesh for one interval, and how a node's figures are added to them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::limits::{MARKS_MAX, PAIRS_MAX, TIMED_PAIRS_MAX, WRITERS_MAX};
 use super::period::Period;
 use crate::activity::{Histogram, OTHER};
 use crate::id::NodeId;
 use crate::time::micros;
 
-/// The most marks in a rollup of each kind, so that a deployment does not displace operators' actions.
-const MARKS_MAX: usize = 16;
-/// The most writers whose last write a rollup remembers. Only a write without a reply is repeated.
-const WRITERS_MAX: usize = 128;
-
 /// Values by handler and by a second name, such as a queue.
 ///
-/// Beyond `MAX` values, further names share [`OTHER`]. Beyond twice as many, so do further handlers.
+/// Beyond [`PAIRS_MAX`] values, further names share [`OTHER`]. Beyond twice as many, so do further handlers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Table<T, const MAX: usize = 100>(BTreeMap<String, BTreeMap<String, T>>);
+pub struct Table<T>(BTreeMap<String, BTreeMap<String, T>>);
 
-impl<T: Default, const MAX: usize> Table<T, MAX> {
+impl<T: Default> Table<T> {
     /// Changes a value, which is added if it is missing.
     pub fn update(&mut self, handler: &str, name: &str, change: impl FnOnce(&mut T)) {
         if let Some(value) = self.0.get_mut(handler).and_then(|row| row.get_mut(name)) {
             return change(value);
         }
-        let len: usize = self.0.values().map(BTreeMap::len).sum();
-        let handler = if len < 2 * MAX || self.0.contains_key(handler) { handler } else { OTHER };
-        let name = if len < MAX { name } else { OTHER };
+        let (handler, name) = self.place(handler, name, PAIRS_MAX);
         change(self.0.entry(handler.into()).or_default().entry(name.into()).or_default());
+    }
+
+    /// Returns the names under which a pair is kept if only `max` pairs are told apart.
+    pub(super) fn place<'a>(
+        &self,
+        handler: &'a str,
+        name: &'a str,
+        max: usize,
+    ) -> (&'a str, &'a str) {
+        if self.get(handler, name).is_some() || self.pairs() < max {
+            (handler, name)
+        } else if self.0.contains_key(handler) || self.pairs() < 2 * max {
+            (handler, OTHER)
+        } else {
+            (OTHER, OTHER)
+        }
+    }
+
+    pub(super) fn get(&self, handler: &str, name: &str) -> Option<&T> {
+        self.0.get(handler)?.get(name)
+    }
+
+    pub(super) fn pairs(&self) -> usize {
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     /// Iterates over the handlers, names and values.
@@ -49,19 +68,53 @@ pub struct Figures {
     pub waits: Histogram,
     /// The run times of the attempts that succeeded or failed.
     pub runs: Histogram,
-    /// The number of attempts that failed.
+    /// The number of those attempts that failed.
     pub failed: u64,
+    /// The number of attempts that ended with their node's lease, and so have no run time.
+    pub interrupted: u64,
     /// The greatest number of due jobs that was counted.
     pub due: u64,
+    /// The share of the failures in `runs`, until the figures leave their node.
+    #[serde(skip)]
+    wasted: Work,
 }
 
 impl Figures {
+    /// Counts an attempt that has succeeded or failed.
+    pub fn observe(&mut self, ran: Duration, has_failed: bool) {
+        self.runs.observe(ran);
+        if has_failed {
+            self.failed += 1;
+            self.wasted.add(Work(1, micros(ran)));
+        }
+    }
+
+    /// Returns the number of attempts that failed, for any cause.
+    pub fn failures(&self) -> u64 {
+        self.failed + self.interrupted
+    }
+
+    pub(super) fn outcomes(&self) -> Outcomes {
+        Outcomes(self.runs.count().saturating_sub(self.failed), self.failures())
+    }
+
     /// Adds the attempts of `other`, and combines the backlogs by `due`.
     pub(super) fn add(&mut self, other: &Self, due: fn(u64, u64) -> u64) {
         self.waits.merge(&other.waits);
         self.runs.merge(&other.runs);
         self.failed += other.failed;
+        self.interrupted += other.interrupted;
         self.due = due(self.due, other.due);
+    }
+}
+
+/// The numbers of attempts that succeeded and that failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outcomes(pub(super) u64, pub(super) u64);
+
+impl Outcomes {
+    pub(super) fn add(&mut self, other: Self) {
+        *self = Self(self.0 + other.0, self.1 + other.1);
     }
 }
 
@@ -85,7 +138,9 @@ impl Work {
 pub enum MarkKind {
     /// A node has started.
     Start,
-    /// An operator has changed something.
+    /// An operator has changed jobs or an actor. These marks are frequent, so they have their own room.
+    Job,
+    /// An operator has changed something else, such as a queue or a node.
     #[serde(other)]
     Action,
 }
@@ -113,7 +168,13 @@ pub struct Rollup {
     pub is_counted: bool,
     /// The first events of each kind.
     pub marks: Vec<Mark>,
-    pub(super) nodes: Table<Work, 1_000>,
+    /// The successful attempts by handler and node. Quick failures would make a recovery look slow.
+    pub(super) nodes: Table<Work>,
+    /// The outcomes of the pairs that share a row of `queues`. A node of version 0.1.2 drops them.
+    pub(super) folded: Table<Outcomes>,
+    /// The greatest backlogs, where an empty name stands for all. Queues peak at different times, so these
+    /// cannot be added up from `queues`.
+    pub(super) peaks: Table<u64>,
     /// The random id of each recent writer, and the number of its last addition.
     writers: Vec<(u64, u64)>,
 }
@@ -121,11 +182,12 @@ pub struct Rollup {
 impl Rollup {
     /// Returns the addition of `node`.
     pub fn of_node(node: &NodeId, queues: Table<Figures>) -> Self {
-        let mut nodes = Table::<Work, 1_000>::default();
-        for (handler, _, Figures { runs, .. }) in queues.iter().filter(|it| it.2.runs.count() > 0) {
-            nodes.update(handler, node.as_str(), |it| {
-                it.add(Work(runs.count(), micros(runs.sum())));
-            });
+        let mut nodes = Table::<Work>::default();
+        for (handler, _, Figures { runs, wasted, .. }) in queues.iter() {
+            let work = Work(runs.count() - wasted.0, micros(runs.sum()).saturating_sub(wasted.1));
+            if work.0 > 0 {
+                nodes.update(handler, node.as_str(), |it| it.add(work));
+            }
         }
         Self { queues, nodes, ..Self::default() }
     }
@@ -164,14 +226,43 @@ impl Rollup {
         sum.writers.insert(0, (writer, nth));
         sum.writers.truncate(WRITERS_MAX);
         for (handler, queue, figures) in self.queues.iter() {
-            sum.queues.update(handler, queue, |it| it.add(figures, u64::max));
+            let place = sum.queues.place(handler, queue, TIMED_PAIRS_MAX);
+            sum.queues.update(place.0, place.1, |it| it.add(figures, u64::max));
+            if place != (handler, queue) {
+                sum.folded.update(handler, queue, |it| it.add(figures.outcomes()));
+            }
         }
+        sum.raise_peaks(&self.queues);
         for (handler, node, work) in self.nodes.iter() {
             sum.nodes.update(handler, node, |it| it.add(*work));
         }
         sum.is_counted |= self.is_counted;
         self.marks.iter().for_each(|mark| sum.mark(mark.clone()));
         serde_json::to_string(&sum).ok()
+    }
+
+    fn raise_peaks(&mut self, counted: &Table<Figures>) {
+        let mut sums = BTreeMap::<_, u64>::new();
+        for (handler, queue, figures) in counted.iter().filter(|it| it.2.due > 0) {
+            for names in [("", ""), ("", queue), (handler, ""), (handler, queue)] {
+                *sums.entry(names).or_default() += figures.due;
+            }
+        }
+        for ((handler, queue), due) in sums {
+            if self.peaks.get(handler, queue).is_some() || self.peaks.pairs() < PAIRS_MAX {
+                self.peaks.update(handler, queue, |it| *it = due.max(*it));
+            }
+        }
+    }
+
+    /// Returns `true` if any process has written to this interval.
+    pub(super) fn is_recorded(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
+    /// Iterates over the pairs of a handler and a queue.
+    pub(super) fn names(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.queues.iter().map(|it| (it.0, it.1)).chain(self.folded.iter().map(|it| (it.0, it.1)))
     }
 
     /// Adds a mark if there is room, unless it repeats the last one within a minute.

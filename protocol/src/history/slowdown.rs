@@ -17,7 +17,7 @@ const ATTEMPTS_MIN: u64 = 10;
 const RECENT: usize = 3;
 const LISTED_MAX: usize = 100;
 
-/// A lasting rise of a handler's mean run time on one node.
+/// A lasting rise of the mean run time of a handler's successful attempts on one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Slowdown {
     handler: String,

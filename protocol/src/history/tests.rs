@@ -20,7 +20,10 @@ impl Ring {
         (0..10).for_each(|_| {
             queues.update(handler, queue, |it| it.runs.observe(Duration::from_millis(ms)));
         });
-        let mut rollup = Rollup::of_node(&node.parse().unwrap(), queues);
+        self.write([minute, now], Rollup::of_node(&node.parse().unwrap(), queues));
+    }
+
+    fn write(&mut self, [minute, now]: [u64; 2], mut rollup: Rollup) {
         (rollup.at_ms, self.1) = (minute * MINUTE + 5, self.1 + 1);
         for key in vec![Period::Hour.key(rollup.at_ms); 2] {
             let sum = rollup.added_to(
@@ -105,4 +108,85 @@ fn only_a_lasting_rise_is_a_slowdown() {
             "{run_ms:?}"
         );
     }
+}
+
+#[test]
+fn every_selection_has_its_true_figures_or_calls_them_unknown() {
+    for seed in 0..8 {
+        let (mut rng, mut ring) = (fastrand::Rng::with_seed(seed), Ring::default());
+        let (handlers, pairs) = [(3, 3), (35, 60), (400, 100), (400, 900)][seed as usize % 4];
+        let mut additions = Vec::new();
+        for _ in 0..3 {
+            let mut rollup = Rollup::default();
+            for _ in 0..pairs {
+                let (handler, queue) = (rng.u32(..handlers).to_string(), rng.u32(..9).to_string());
+                rollup.queues.update(&handler, &queue, |it| {
+                    it.observe(Duration::ZERO, rng.bool());
+                    (it.interrupted, it.due) = (rng.u64(..2), rng.u64(..9));
+                });
+            }
+            rollup.is_counted = true;
+            ring.write([0, 0], rollup.clone());
+            additions.push(rollup);
+        }
+        let stored = Rollup::read(ring.0.values().next().map(String::as_str), 0);
+        for _ in 0..20 {
+            let mut name = |max: u32| rng.bool().then(|| rng.u32(..max).to_string());
+            let selection = Selection { handler: name(handlers), queue: name(9) };
+            let sums = |figure: fn(&Figures) -> u64| -> Vec<u64> {
+                additions
+                    .iter()
+                    .map(|it| selection.of(it).map(|row| figure(row.2)).sum::<u64>())
+                    .collect()
+            };
+            let point = json!(selection.point(&stored));
+            let (case, fits) = (format!("seed {seed}, {selection:?}: {point}"), pairs <= 100);
+            if fits || point["complete"] == true {
+                let counts = [sums(|it| it.outcomes().0), sums(Figures::failures)];
+                let [succeeded, failed] = counts.map(|it| it.iter().sum::<u64>());
+                let shown = json!([point["complete"], point["succeeded"], point["failed"]]);
+                assert_eq!(shown, json!([true, succeeded, failed]), "{case}");
+            }
+            let (due, peak) = (point["due"].as_u64(), sums(|it| it.due).into_iter().max());
+            assert!(due == peak || (!fits && due < peak && due != Some(0)), "{case}");
+        }
+    }
+}
+
+#[test]
+fn an_interval_that_nobody_recorded_is_unknown() {
+    let point = &Ring::default().read(0, &Selection::default())["points"][0];
+    assert_eq!(json!([point["complete"], point["due"]]), json!([false, null]));
+}
+
+#[test]
+fn a_recovery_from_quick_failures_is_no_slowdown() {
+    for failures in [[100, 100, 0], [0, 100, 0], [90, 90, 0]] {
+        let mut ring = Ring::default();
+        for (minute, failed) in (0..).zip(failures) {
+            let mut queues = Table::<Figures>::default();
+            for n in 0..100 {
+                let ran = Duration::from_millis(if n < failed { 1 } else { 5_000 });
+                queues.update("h", "q", |it| it.observe(ran, n < failed));
+            }
+            ring.write([minute, minute], Rollup::of_node(&"a".parse().unwrap(), queues));
+        }
+        assert_eq!(ring.read(2, &Selection::default())["slowdowns"], json!([]), "{failures:?}");
+    }
+}
+
+#[test]
+fn no_kind_of_mark_crowds_out_another() {
+    let mut ring = Ring::default();
+    for kind in [MarkKind::Job, MarkKind::Start, MarkKind::Action] {
+        for n in 0..20 {
+            let mut rollup = Rollup::default();
+            rollup.mark(Mark { at_ms: 0, kind, text: n.to_string() });
+            ring.write([0, 0], rollup);
+        }
+    }
+    let history = ring.read(0, &Selection::default());
+    let kinds: Vec<_> = history["marks"].as_array().unwrap().iter().map(|it| &it["kind"]).collect();
+    let expected = ["action", "start", "action"].map(|it| [it; limits::MARKS_MAX]).concat();
+    assert_eq!(json!(kinds), json!(expected));
 }

@@ -5,21 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::period::Period;
-use super::rollup::{Figures, Mark, Rollup, Work};
+use super::rollup::{Mark, MarkKind, Rollup, Work};
+use super::selection::{Point, Selection};
 use super::slowdown::{Slowdown, slowdowns};
-use crate::activity::Histogram;
-use crate::time::micros;
 
 /// More lines cannot be told apart in one chart.
 const NODES_MAX: usize = 6;
-
-/// The jobs that a history is about. The default is all of them.
-#[derive(Clone, Debug, Default)]
-#[allow(missing_docs, reason = "described above")]
-pub struct Selection {
-    pub queue: Option<String>,
-    pub handler: Option<String>,
-}
 
 /// The body of `GET /api/v1/history`, whose fields the OpenAPI file describes.
 #[derive(Debug, Serialize)]
@@ -35,58 +26,22 @@ pub struct History {
 }
 
 #[derive(Debug, Serialize)]
-struct Point {
-    at_ms: u64,
-    succeeded: u64,
-    failed: u64,
-    due: Option<u64>,
-    wait_p50_ms: Option<f64>,
-    wait_p99_ms: Option<f64>,
-    run_p50_ms: Option<f64>,
-    run_p99_ms: Option<f64>,
-}
-
-#[derive(Debug, Serialize)]
 struct NodeLine {
     node: String,
     run_mean_ms: Vec<Option<f64>>,
 }
 
-impl Selection {
-    fn of<'a>(&self, rollup: &'a Rollup) -> impl Iterator<Item = (&'a str, &'a str, &'a Figures)> {
-        let admits =
-            |wanted: &Option<String>, name: &str| wanted.as_ref().is_none_or(|it| it == name);
-        rollup
-            .queues
-            .iter()
-            .filter(move |it| admits(&self.handler, it.0) && admits(&self.queue, it.1))
-    }
-
-    fn point(&self, rollup: &Rollup) -> Point {
-        let mut sum = Figures::default();
-        self.of(rollup).for_each(|(.., figures)| sum.add(figures, u64::saturating_add));
-        let ms = |times: &Histogram, share| times.quantile(share).map(|it| micros(it) as f64 / 1e3);
-        Point {
-            at_ms: rollup.at_ms,
-            succeeded: sum.runs.count().saturating_sub(sum.failed),
-            failed: sum.failed,
-            due: rollup.is_counted.then_some(sum.due),
-            wait_p50_ms: ms(&sum.waits, 0.5),
-            wait_p99_ms: ms(&sum.waits, 0.99),
-            run_p50_ms: ms(&sum.runs, 0.5),
-            run_p99_ms: ms(&sum.runs, 0.99),
-        }
-    }
-}
-
 impl History {
     /// Describes `rollups`, of which there is one for each of the period's [starts](Period::starts).
     pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &Selection) -> Self {
-        let all = || rollups.iter().flat_map(|rollup| rollup.queues.iter());
+        let all = || rollups.iter().flat_map(Rollup::names);
         let selected: BTreeSet<_> =
-            rollups.iter().flat_map(|it| selection.of(it)).map(|it| it.0).collect();
+            all().filter(|it| selection.admits(*it)).map(|it| it.0).collect();
         let mut marks: Vec<_> = rollups.iter().flat_map(|it| it.marks.clone()).collect();
         marks.sort_by_key(|mark| mark.at_ms);
+        for mark in marks.iter_mut().filter(|it| it.kind == MarkKind::Job) {
+            mark.kind = MarkKind::Action;
+        }
         Self {
             now_ms,
             step_ms: period.step_ms(),

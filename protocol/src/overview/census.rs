@@ -127,11 +127,13 @@ impl Census {
         }
     }
 
-    /// Returns the backlog as an addition to the history.
+    /// Returns the backlog as an addition to the history, unless the count is outdated.
     pub(super) fn backlog(&self, now_ms: u64) -> Option<Rollup> {
         let mut rollup = Rollup::default();
         (rollup.at_ms, rollup.is_counted) = (now_ms, true);
-        for (handler, queue, jobs) in self.due.as_ref()?.iter() {
+        for (handler, queue, jobs) in
+            self.due.as_ref().filter(|_| !self.is_outdated(now_ms))?.iter()
+        {
             rollup.queues.update(handler, queue, |it| it.due += jobs);
         }
         Some(rollup)

@@ -363,6 +363,8 @@ pub struct Registered {
     pub generation: Generation,
     /// The jobs that earlier runs of the node still held, and that were requeued.
     pub requeued: Vec<JobId>,
+    /// How many of the requeued jobs had begun. They are the last ones.
+    pub begun: usize,
     /// The jobs that earlier runs of the node had started, and that are now dead because they have
     /// no attempts left or were interrupted too many times.
     pub dead: Vec<JobId>,

@@ -99,7 +99,7 @@ async fn change(admin: Admin<'_>, args: &ActorArgs, expected: ActorVersion) -> F
         admin.delete_actor(tenant, address, expected).await?;
         (ActorVersion::NONE, format!("actor {address:?} was deleted"))
     };
-    admin.mark(version != expected, &done).await;
+    admin.mark_job(version != expected, &done).await;
     Ok(match version {
         _ if args.store.json => json!({ "version": version }).to_string(),
         _ if version == expected => format!("actor {address:?} has no state"),

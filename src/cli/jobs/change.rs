@@ -34,7 +34,7 @@ pub(super) async fn report(
     done: &[JobId],
     json: bool,
 ) -> Fallible<ExitCode> {
-    admin.mark(!done.is_empty(), action.mark(done)).await;
+    admin.mark_job(!done.is_empty(), action.mark(done)).await;
     let (is_cancel, mut changed) = (action == BulkAction::Cancel, done.to_vec());
     if is_cancel {
         let failed = |e| format!("{e}; {} jobs were cancelled before this error", done.len());

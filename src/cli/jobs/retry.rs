@@ -38,7 +38,7 @@ pub(crate) fn run(args: &RetryArgs) -> ExitCode {
             0 => error.to_string(),
             _ => format!("{error}; {count} jobs were requeued before this error"),
         };
-        admin.mark(count > 0, BulkAction::Retry.mark(&queued)).await;
+        admin.mark_job(count > 0, BulkAction::Retry.mark(&queued)).await;
         result.map_err(failed)?;
         let of = if args.dependants { &[] } else { &queued[..] };
         let offered = admin.cancelled_because_of(of, OFFERED_MAX).await.map_err(failed)?;
@@ -64,7 +64,7 @@ async fn rewind(admin: Admin<'_>, args: &RetryArgs, step: &str) -> Fallible<Exit
         Err(refusal) => complaints.push(refusal.to_string()),
     });
     let result = result.await;
-    admin.mark(!queued.is_empty(), BulkAction::Retry.mark(&queued)).await;
+    admin.mark_job(!queued.is_empty(), BulkAction::Retry.mark(&queued)).await;
     let failed =
         |e: StoreError| format!("{e}; {} flows were rewound before this error", queued.len());
     result.map_err(failed)?;

@@ -69,7 +69,7 @@ async fn apply(admin: ScheduleAdmin<'_>, change: &Change, json: bool) -> Fallibl
 
 async fn trigger(admin: ScheduleAdmin<'_>, name: &str, json: bool) -> Fallible<()> {
     let triggered = admin.trigger(name, async {}).await?;
-    Admin::new(admin.0, None).mark(true, format!("schedule {name} was triggered")).await;
+    Admin::new(admin.0, None).mark_job(true, format!("schedule {name} was triggered")).await;
     let id = triggered.job();
     let outcome = triggered.outcome();
     output::out(&if json {

@@ -14,9 +14,11 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::rollups::Writer;
+use meshwork_protocol::history::limits::INTERRUPTED_STEP;
 use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::Describe;
 use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::retention::PRUNE_KEY;
 
@@ -98,6 +100,7 @@ impl Recorder {
     /// Turns the figures since the last call into an addition. An idle node sends no request.
     async fn collect(&self) {
         let (writer, taken) = &mut *self.writer.lock().await;
+        self.attribute_interrupted().await;
         let marks = || self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         let span_ms =
             (replace(taken, Instant::now()).elapsed().as_millis() as u64).min(WRITE_EVERY_MS);
@@ -112,6 +115,26 @@ impl Recorder {
         (addition.at_ms, addition.marks) = (self.by_store(middle_ms), take(&mut marks().marks));
         addition.marks.iter_mut().for_each(|mark| mark.at_ms = self.by_store(mark.at_ms));
         writer.add(addition);
+    }
+
+    /// Counts interrupted attempts under their handlers and queues, which only the store knows.
+    ///
+    /// The caller holds the writer's lock. After an error or a cancellation, the jobs wait for the next call.
+    async fn attribute_interrupted(&self) {
+        loop {
+            let jobs: Vec<_> =
+                self.metrics.interrupted().iter().take(INTERRUPTED_STEP).copied().collect();
+            if jobs.is_empty() {
+                return;
+            }
+            let Ok(found) = self.store.call(Describe::Jobs(jobs.clone())).await else { return };
+            self.metrics.interrupted().drain(..jobs.len());
+            for job in jobs.iter().filter_map(|id| found.iter().find(|it| it.id == *id)) {
+                self.metrics
+                    .history()
+                    .update(job.handler.as_str(), job.queue.as_str(), |it| it.interrupted += 1);
+            }
+        }
     }
 
     async fn count(&self, overviews: &Overviews) {

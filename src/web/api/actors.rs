@@ -105,7 +105,7 @@ pub(super) async fn replace(call: Call) -> Reply {
         call.page.admin().replace_actor(&tenant, &address, expected, format, &state).await;
     let version = replaced.map_err(refusal)?;
     let done = format!("the state of actor {address:?} was replaced");
-    call.page.mark(done.clone());
+    call.page.mark_job(done.clone());
     ok(Redacted::public(json!({ "done": done, "version": version })))
 }
 

@@ -36,7 +36,7 @@ pub(super) async fn rewind(call: Call) -> Reply {
         error => Refusal::conflict(error.to_string()),
     })?;
     call.page.changed();
-    call.page.mark(BulkAction::Retry.mark(&[job]));
+    call.page.mark_job(BulkAction::Retry.mark(&[job]));
     ok(Redacted::public(json!({ "done": "the flow was rewound" })))
 }
 
@@ -52,7 +52,7 @@ async fn apply(
     let mut rewound = Vec::new();
     let done = page.admin().rewind_all(jobs, step, is_by_filter, |it| rewound.extend(it)).await;
     if !rewound.is_empty() {
-        page.mark(action.mark(&rewound));
+        page.mark_job(action.mark(&rewound));
     }
     done.map(|()| rewound)
 }

@@ -67,7 +67,7 @@ mod enabled {
         let admin = ScheduleAdmin(call.page.source.store());
         let triggered = admin.trigger(&name, wake_node(&call)).await.map_err(refusal)?;
         call.page.changed();
-        call.page.mark(format!("schedule {name} was triggered"));
+        call.page.mark_job(format!("schedule {name} was triggered"));
         let done = match triggered {
             Triggered::Duplicate(job) => {
                 format!("schedule {name} enqueued nothing, because job {job} has its unique key")

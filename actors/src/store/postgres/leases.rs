@@ -142,7 +142,12 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
         step!("SELECT meshwork.record_defaults($1, $2, $3, $4)", seq, &*handlers, queues, attempts),
     ])
     .await?;
-    Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead })
+    Ok(Registered {
+        generation,
+        begun: interrupted.len(),
+        requeued: [buffered, interrupted].concat(),
+        dead,
+    })
 }
 
 impl Task for Renew {

@@ -102,7 +102,12 @@ impl Operation for Register {
             ))?;
         record_queues(tx, &self.handlers)?;
         record_defaults(tx, seq, generation, &self.handlers)?;
-        Ok(Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead }))
+        Ok(Ok(Registered {
+            generation,
+            begun: interrupted.len(),
+            requeued: [buffered, interrupted].concat(),
+            dead,
+        }))
     }
 }
 

@@ -14,7 +14,7 @@ use super::actor::{Actor, Call, Phase};
 use super::effect::{Effect, Event};
 use crate::durable::frame::Frame;
 use crate::durable::limits::{HOPS_MAX, READERS_ASKED_MAX};
-use crate::durable::record::UNREADABLE;
+use crate::durable::record::{HANDED_OVER, UNREADABLE};
 use crate::id::NodeId;
 use crate::job::{Disposition, JobSpec, cut};
 use crate::queue::{HandlerQueue, queue_name};
@@ -71,7 +71,7 @@ impl Host {
             }
             (Some(reader), _, true) => {
                 let error =
-                    format!("left to node {reader}, whose code fits the state of `{address}`");
+                    format!("{HANDED_OVER}{reader}, whose code fits the state of `{address}`");
                 actor.known.passed = Some(job.id);
                 self.pass_calls(actor, &reader);
                 self.finish(

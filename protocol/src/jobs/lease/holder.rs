@@ -148,6 +148,8 @@ pub enum Effect {
         by: Owner,
         /// To be claimed again.
         jobs: Vec<JobId>,
+        /// How many of those jobs had begun. They are the last ones.
+        begun: usize,
         /// Not to be claimed again: they have no attempt left, or have crashed once too often.
         dead: Vec<JobId>,
     },
@@ -340,9 +342,9 @@ impl LeaseHolder {
     }
 
     fn tell_requeued(&mut self, registered: Registered) {
-        let Registered { generation: _, requeued: jobs, dead } = registered;
+        let Registered { generation: _, requeued: jobs, begun, dead } = registered;
         if !jobs.is_empty() || !dead.is_empty() {
-            self.effects.push_back(Effect::Requeued { by: self.me.clone(), jobs, dead });
+            self.effects.push_back(Effect::Requeued { by: self.me.clone(), jobs, begun, dead });
         }
     }
 

@@ -94,7 +94,12 @@ impl Apply<Register> for JobTable {
         self.notes.insert(m.node.clone(), notes);
         self.sets.insert(m.handlers.digest(), m.handlers.clone().with_defaults([].into()));
         self.record_defaults(&Owner { node: m.node.clone(), generation }, &m.handlers);
-        Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead })
+        Ok(Registered {
+            generation,
+            begun: interrupted.len(),
+            requeued: [buffered, interrupted].concat(),
+            dead,
+        })
     }
 }
 

@@ -28,12 +28,13 @@ export const decimal = known((value) => (value < 10 ? SMALL : WHOLE).format(valu
 export const date = known((ms) => DATE.format(Math.min(ms, DATE_MAX_MS)));
 export const timeOfDay = known(TIME.format);
 
-/** A duration in its largest unit. A few hours or days get the next unit too: `2 h 5 min`. */
+/** A duration in its largest unit. Small numbers get a decimal or the next unit too: `1.5 s`, `2 h 5 min`. */
 export const span = known((ms) => {
   const at = SPANS.findIndex(([size]) => ms >= size);
   if (at < 0) return `${decimal(ms)} ms`;
   const [[size, unit], next] = [SPANS[at], SPANS[at + 1]];
-  const rest = ms >= HOUR_MS && ms < 10 * size ? Math.floor((ms % size) / next[0]) : 0;
+  if (!next) return `${decimal(ms / size)} ${unit}`;
+  const rest = ms < 10 * size ? Math.floor((ms % size) / next[0]) : 0;
   return `${whole(Math.floor(ms / size))} ${unit}${rest ? ` ${rest} ${next[1]}` : ""}`;
 });
 
@@ -45,8 +46,8 @@ export const exactSpan = known((ms) => {
 
 /** A time relative to the node's clock: `5 min ago` or `in 20 s`. */
 export const relative = known((ms) => {
-  const ahead = ms - node.nowMs();
-  if (Math.abs(ahead) < 1000) return "now";
+  const ahead = Math.trunc((ms - node.nowMs()) / 1000) * 1000;
+  if (ahead === 0) return "now";
   return ahead > 0 ? `in ${span(ahead)}` : `${span(-ahead)} ago`;
 });
 

@@ -1,0 +1,108 @@
+//! Reads the figures of one queue or handler from a rollup, and tells which of them are unknown.
+
+use serde::Serialize;
+
+use super::limits::{PAIRS_MAX, TIMED_PAIRS_MAX};
+use super::rollup::{Figures, Outcomes, Rollup};
+use crate::activity::{Histogram, OTHER};
+use crate::time::micros;
+
+/// The jobs that a history is about. The default is all of them.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs, reason = "described above")]
+pub struct Selection {
+    pub queue: Option<String>,
+    pub handler: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Point {
+    at_ms: u64,
+    succeeded: u64,
+    failed: u64,
+    /// Otherwise the two counts are lower bounds.
+    complete: bool,
+    due: Option<u64>,
+    wait_p50_ms: Option<f64>,
+    wait_p99_ms: Option<f64>,
+    run_p50_ms: Option<f64>,
+    run_p99_ms: Option<f64>,
+}
+
+fn admits(wanted: Option<&str>, name: &str) -> bool {
+    wanted.is_none_or(|it| it == name)
+}
+
+impl Selection {
+    pub(super) fn admits(&self, (handler, queue): (&str, &str)) -> bool {
+        admits(self.handler.as_deref(), handler) && admits(self.queue.as_deref(), queue)
+    }
+
+    /// Returns `true` if a shared row may hold both selected and other jobs.
+    fn is_mixed(&self, (handler, queue): (&str, &str)) -> bool {
+        let may_admit = handler == OTHER || admits(self.handler.as_deref(), handler);
+        queue == OTHER && may_admit && !self.admits((handler, queue))
+    }
+
+    /// Iterates over the rows that have only selected jobs.
+    pub(super) fn of<'a>(
+        &self,
+        rollup: &'a Rollup,
+    ) -> impl Iterator<Item = (&'a str, &'a str, &'a Figures)> {
+        rollup.queues.iter().filter(move |it| self.admits((it.0, it.1)))
+    }
+
+    /// Returns the known parts of the mixed rows, selected or not.
+    pub(super) fn parts<'a>(&self, rollup: &'a Rollup) -> Vec<((&'a str, &'a str), Outcomes)> {
+        let is_part = |names: (&str, &str)| {
+            !self.is_mixed(names)
+                && self.is_mixed(rollup.queues.place(names.0, names.1, TIMED_PAIRS_MAX))
+        };
+        rollup.folded.iter().map(|it| ((it.0, it.1), *it.2)).filter(|it| is_part(it.0)).collect()
+    }
+
+    pub(super) fn point(&self, rollup: &Rollup) -> Point {
+        let (mut own, mut mixed) = (Figures::default(), Figures::default());
+        self.of(rollup).for_each(|(.., figures)| own.add(figures, u64::max));
+        if rollup.queues.pairs() > TIMED_PAIRS_MAX {
+            let rows = rollup.queues.iter().filter(|it| self.is_mixed((it.0, it.1)));
+            rows.for_each(|(.., figures)| mixed.add(figures, u64::max));
+        }
+        let (mut outcomes, mut explained, mut is_timed) =
+            (own.outcomes(), Outcomes::default(), true);
+        for (names, part) in self.parts(rollup) {
+            explained.add(part);
+            if self.admits(names) {
+                outcomes.add(part);
+                is_timed = false;
+            }
+        }
+        let is_explained = explained == mixed.outcomes();
+        let ms = |times: &Histogram, share| {
+            times
+                .quantile(share)
+                .filter(|_| is_timed && is_explained)
+                .map(|it| micros(it) as f64 / 1e3)
+        };
+        Point {
+            at_ms: rollup.at_ms,
+            succeeded: outcomes.0,
+            failed: outcomes.1,
+            complete: is_explained && rollup.is_recorded(),
+            due: self.peak(rollup, own.due, mixed.due),
+            wait_p50_ms: ms(&own.waits, 0.5),
+            wait_p99_ms: ms(&own.waits, 0.99),
+            run_p50_ms: ms(&own.runs, 0.5),
+            run_p99_ms: ms(&own.runs, 0.99),
+        }
+    }
+
+    /// Returns the greatest backlog, given the greatest of any selected and of any mixed row.
+    fn peak(&self, rollup: &Rollup, own: u64, mixed: u64) -> Option<u64> {
+        let [handler, queue] =
+            [&self.handler, &self.queue].map(|it| it.as_deref().unwrap_or_default());
+        let peak = own.max(rollup.peaks.get(handler, queue).copied().unwrap_or(0));
+        let has_all_peaks = (1..PAIRS_MAX).contains(&rollup.peaks.pairs());
+        (rollup.is_counted && (peak > 0 || mixed == 0 || has_all_peaks)).then_some(peak)
+    }
+}
