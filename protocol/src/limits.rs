@@ -286,15 +286,6 @@ pub const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// the nudge, and the peer may have left. It exceeds the poll interval behind a connection pooler.
 pub const UNLINKED_HEAD_START: Duration = Duration::from_millis(250);
 
-/// The failures in a row after which a node leaves such jobs to the polls of its unlinked peers.
-pub const STREAK_FAILURES: u32 = 3;
-
-/// How often it still claims them. With one poll interval, this is their delay if they fail everywhere.
-pub const STREAK_CLAIM_EVERY: Duration = Duration::from_secs(2);
-
-/// The kinds of job whose failures are counted. Each can lengthen a claim by one exclusion.
-pub const STREAKS_MAX: usize = 64;
-
 /// How long a newly listed node has to join the mesh before it counts as unlinked.
 pub const JOIN_GRACE: Duration = Duration::from_secs(1);
 

@@ -59,7 +59,7 @@ async fn rates_and_a_quarantine_are_visible_from_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let good = node("good", &folder).start().await.unwrap();
     let seeds = [good.gossip_addr().to_string()];
-    let broken = node("broken", &folder).seeds(seeds).start().await.unwrap();
+    let broken = node("broken", &folder).seeds(unless_unlinked(seeds)).start().await.unwrap();
     eventually("the quarantine is reported", async || {
         let jobs = (0..20).map(|_| Enqueue::new(&Save).queue("files"));
         for ticket in broken.enqueue_all(jobs).await.unwrap() {

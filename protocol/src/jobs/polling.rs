@@ -112,8 +112,7 @@ pub(crate) struct Poller {
     /// The poll interval with this node's jitter.
     interval: Duration,
     wakes: Wakes,
-    /// Whether notifications arrive, or `None` if the store has none.
-    is_listening: Option<bool>,
+    is_unannounced: bool,
     /// The end of the window in which this node polls quickly.
     window: Option<Instant>,
     news: Option<News>,
@@ -194,7 +193,7 @@ impl Poller {
                     self.changed(None);
                 }
             }
-            Notice::Listening(is_listening) => self.is_listening = Some(is_listening),
+            Notice::Listening(is_listening) => self.is_unannounced = !is_listening,
             Notice::Message { .. } => self.reported(now, Nudge::now(i16::MIN)),
             Notice::Mail { .. } | Notice::Hint(..) => {}
         }
@@ -314,7 +313,7 @@ impl Poller {
     ) -> bool {
         let is_empty = fill == Fill::Short && self.news.is_none();
         (self.failures, self.looks.checked_at) = (0, Some(now));
-        if !jobs.is_empty() && self.is_listening == Some(false) && roles.finds_unannounced() {
+        if !jobs.is_empty() && self.is_unannounced && roles.finds_unannounced() {
             self.window = Some(now + FAST_POLL_WINDOW);
         }
         // Only a look reveals a reported job's delay, or when a rate admits the next jobs.
@@ -370,11 +369,6 @@ impl Poller {
         self.was_full
     }
 
-    /// Returns `true` if the store carries notifications between nodes.
-    pub(crate) fn is_listening(&self) -> bool {
-        self.is_listening == Some(true)
-    }
-
     /// Returns `true` during a window, when no peer is polling.
     pub(crate) fn is_in_window(&self) -> bool {
         self.window.is_some()
@@ -382,7 +376,7 @@ impl Poller {
 
     /// Returns `true` if polls are frequent, so that they should cause no steal requests.
     pub(crate) fn is_polling_quickly(&self, roles: &Roles) -> bool {
-        self.is_in_window() || (self.is_listening == Some(false) && roles.finds_unannounced())
+        self.is_in_window() || (self.is_unannounced && roles.finds_unannounced())
     }
 
     /// The current time between polls.

@@ -1,6 +1,6 @@
 //! Leaves an actor to a node whose code fits its state, as during a rolling deployment.
 //!
-//! | the state | a linked peer can read all of it | no linked peer can |
+//! | the state | a peer can read all of it | no peer can |
 //! |---|---|---|
 //! | has unknown fields | The messages go to that peer. | They run here, and the fields are shelved. |
 //! | cannot be read | The messages go to that peer. | They wait in the store, and visit each node in turn. |
@@ -50,8 +50,7 @@ impl Host {
     }
 
     fn peers_for(&self, job: &JobSpec) -> impl Iterator<Item = &NodeId> {
-        let serving = self.mesh.router.peers().serving(HandlerQueue::of(job));
-        serving.filter(|node| !self.mesh.roles.unlinked().contains(*node))
+        self.mesh.router.peers().serving(HandlerQueue::of(job))
     }
 
     pub(super) fn misfit(&mut self, actor: &mut Actor, symptom: u64, error: Option<String>) {
@@ -92,7 +91,8 @@ impl Host {
         let peers = self.mesh.router.peers();
         let may_pass =
             |call: &Call| call.hops < HOPS_MAX && peers.runs(reader, &HandlerQueue::of(&call.job));
-        if !actor.is_storing && actor.mailbox.iter().all(may_pass) {
+        let is_direct = !self.mesh.roles.unlinked().contains(reader);
+        if is_direct && !actor.is_storing && actor.mailbox.iter().all(may_pass) {
             actor.mailbox.drain(..).for_each(|call| self.relay(call, reader.clone()));
         }
         self.store_mailbox(actor);

@@ -42,7 +42,6 @@ use super::offers::InTransit;
 use super::order::Deque;
 use super::places::Places;
 use super::spilled::Spilled;
-use super::streaks::Streaks;
 use super::surplus::Surplus;
 use super::unserved::UnservedWatch;
 use crate::fair::{Overload, Sharing};
@@ -203,7 +202,6 @@ pub struct Dispatcher {
     /// The unlinked peers that have one of this node's handlers.
     unlinked: Vec<NodeId>,
     surplus: Surplus,
-    streaks: Streaks,
     /// The most jobs that share a slot, among the jobs of the last claim or steal.
     chunk_size: usize,
 
@@ -268,7 +266,6 @@ impl Dispatcher {
             release_hidden_at: None,
             unlinked: Vec::new(),
             surplus: Surplus::default(),
-            streaks: Streaks::default(),
             chunk_size: 1,
             counters: DequeCounters::default(),
             effects: VecDeque::new(),

@@ -26,7 +26,6 @@ mod offers;
 mod order;
 pub(crate) mod places;
 mod spilled;
-mod streaks;
 mod surplus;
 mod tenants;
 mod unserved;

@@ -211,10 +211,6 @@ impl Dispatcher {
         let AtLimit { tenants, handlers, queues, kinds, .. } = &except;
         let excludes_lanes = !handlers.is_empty() && !self.roles.group().is_empty();
         let has_exclusions = tenants.len() + handlers.len() + queues.len() + kinds.len() > 0;
-        // A backlog of jobs that fail on every node must keep moving.
-        if self.has_polling_peers() && !self.poller.was_full() {
-            except.kinds.extend(self.streaks.begin_claim(now));
-        }
         except.handlers.extend(self.hosted.iter().flatten().cloned());
         let has_rivals = excludes_lanes
             || self.has_hosted()

@@ -216,9 +216,6 @@ impl Dispatcher {
             Report::Requeued(nudge) => self.poller.reported(now, nudge),
             Report::PlaceFreed => _ = self.poller.changed(None),
             Report::Attempt { job, has_failed } => {
-                if self.has_polling_peers() {
-                    self.streaks.record(&job, has_failed && self.router.peers().run(&job.handler));
-                }
                 self.exclusions.quarantine.record(now, &job, has_failed, self.router.peers());
                 self.drive_quarantine(now);
             }

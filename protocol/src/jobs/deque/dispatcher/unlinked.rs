@@ -68,11 +68,6 @@ impl Dispatcher {
         }
     }
 
-    /// Returns `true` if some peer finds this node's jobs only by polling.
-    pub(super) fn has_polling_peers(&self) -> bool {
-        !self.unlinked.is_empty() && !self.poller.is_listening()
-    }
-
     /// Nudges the group, and the unlinked peers of other groups, which would otherwise steal.
     pub(super) fn wake_peers(&mut self, nudge: Nudge) {
         let group = self.roles.group();
