@@ -78,10 +78,12 @@ impl World {
 
     /// Delivers a frame in order, or loses it. Each end may or may not notice the loss.
     pub(super) fn send_to_host(&mut self, from: HostIx, to: &NodeId, frame: &Frame) {
+        let jobs = self.hosts[from].machines.as_ref().and_then(|it| it.jobs.as_deref());
+        let is_relayed = jobs.is_some_and(|it| it.links.is_unlinked(to));
         let (to, bytes) = (self.ids[to], frame.encode());
         assert_ne!(from, to, "a host sends itself {frame:?}");
         self.digest_in(&bytes);
-        let is_open = self.network.is_open(from, to) && self.actors(to).is_some();
+        let is_open = (is_relayed || self.network.is_open(from, to)) && self.actors(to).is_some();
         if is_open && self.rng.f64() >= self.network.faults.loss / 4.0 {
             let frame = Frame::decode(&bytes).expect("what was encoded decodes");
             return self.carry_on_link(from, to, |from| host::Input::Frame(from, frame));
