@@ -2,8 +2,8 @@
 
 use meshwork_protocol::durable::roster::limits::MESSAGES_COUNTED_MAX;
 use meshwork_protocol::durable::roster::{
-    ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorVersion, Listing,
-    checked_key, replacement,
+    ActorCursor, ActorDetails, ActorError, ActorMailbox, ActorPage, ActorQuery, ActorTypes,
+    ActorVersion, Listing, TypeSearch, checked_key, replacement,
 };
 use meshwork_protocol::id::{JobId, Tenant};
 use meshwork_protocol::job::fired_origin;
@@ -45,6 +45,28 @@ impl Admin<'_> {
         let Some(mut actor) = ActorDetails::of(key, &row)? else { return Ok(None) };
         actor.summary.first_message = self.messages(Vec::from_iter(row.first)).await?.pop();
         Ok(Some(actor))
+    }
+
+    /// Finds the types of the actors of one tenant, or of all.
+    pub async fn actor_types(self, tenant: Option<Tenant>) -> StoreResult<ActorTypes> {
+        let mut search = TypeSearch::new(tenant);
+        while let Some(request) = search.next_keys() {
+            search.listed(&self.store.call(request).await?);
+        }
+        Ok(search.finish())
+    }
+
+    /// Reads an actor's timers and next messages, whether or not it has a state.
+    pub async fn actor_mailbox(
+        self,
+        tenant: &Tenant,
+        address: &str,
+    ) -> Result<ActorMailbox, ActorError> {
+        let key = checked_key(tenant, address)?;
+        let row = self.actor_row(key.clone()).await?;
+        let jobs = row.first.iter().chain(&row.following).copied().collect();
+        let messages = self.messages(jobs).await?;
+        Ok(ActorMailbox::of(key, &row, messages))
     }
 
     /// Reads only the committed record of an actor.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::redactor::{Redact, Redactor};
 use super::rules::Part;
-use crate::durable::roster::{ActorDetails, ActorPage, ActorSummary, ActorTimer, SingletonStatus};
+use crate::durable::roster::{
+    ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer, SingletonStatus,
+};
 use crate::overview::{Attention, NodeOverview, Overview};
 use crate::progress::Progress;
 use crate::store::waits::Wait;
@@ -142,10 +144,12 @@ classify! { ActorDetails:
     state => raw(summary.name.as_str(), Part::ActorState),
 }
 
+classify! { ActorMailbox: public(), actor => nested(), messages => nested() }
+
 classify! { ActorPage: public(next), actors => nested() }
 
 classify! { SingletonStatus:
-    public(name, node, revision, crashes, halted_until_ms, failures),
+    public(name, node, started_ms, restarts, revision, crashes, halted_until_ms, failures),
     error => error(),
 }
 

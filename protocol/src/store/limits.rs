@@ -261,6 +261,9 @@ pub const TIMERS_MAX: usize = 64;
 /// The maximum number of timers that a turn reads. Version 0.1.2 left its voided timers in the store.
 pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
 
+/// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
+pub const LISTED_MESSAGES_MAX: usize = 20;
+
 /// The time after which a due timer is claimed again, if earlier messages were in its way. The turn that
 /// finishes them fires it, so this only covers a message that ends otherwise.
 pub const TIMER_RECHECK: Duration = Duration::from_secs(1);

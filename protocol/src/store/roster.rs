@@ -89,6 +89,9 @@ pub struct ActorRow {
     pub messages: usize,
     /// The first of those jobs.
     pub first: Option<JobId>,
+    /// The jobs after the first, in order. It has at most
+    /// [`LISTED_MESSAGES_MAX`](super::limits::LISTED_MESSAGES_MAX) minus one, and only counted ones.
+    pub following: Vec<JobId>,
 }
 
 impl ActorRow {

@@ -56,7 +56,15 @@ pub(crate) fn run_singletons(SingletonsArgs { name, resume, store }: &Singletons
 
 fn table(singletons: &[SingletonStatus], now_ms: u64) -> String {
     let mut table = new_table();
-    table.set_header(["singleton", "state", "crashes", "failures", "last error"]);
+    table.set_header([
+        "singleton",
+        "state",
+        "last start",
+        "restarts",
+        "crashes",
+        "failures",
+        "last error",
+    ]);
     for it in singletons {
         let state = match (&it.node, it.halted_until_ms) {
             (Some(node), _) => format!("running on {node}"),
@@ -67,12 +75,14 @@ fn table(singletons: &[SingletonStatus], now_ms: u64) -> String {
         table.add_row([
             it.name.clone(),
             state,
+            it.started_ms.map_or_else(String::new, |ms| format!("{} ago", show::age(now_ms, ms))),
+            it.restarts.to_string(),
             it.crashes.to_string(),
             it.failures.to_string(),
             error,
         ]);
     }
-    align(&mut table, &[2, 3]);
+    align(&mut table, &[3, 4, 5]);
     let mut text = String::new();
     push(&mut text, &table);
     text

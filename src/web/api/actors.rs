@@ -29,6 +29,13 @@ pub(super) async fn list(Call { page, query, .. }: Call) -> Reply {
     ok(page.redact(found))
 }
 
+pub(super) async fn types(Call { page, query, .. }: Call) -> Reply {
+    let tenant = query.text("tenant")?;
+    let _admitted = page.admit_searcher()?;
+    let types = page.scan(async move |admin| admin.actor_types(tenant).await).await?;
+    ok(Redacted::public(types))
+}
+
 /// Returns the tenant and the address of the actor that a request names.
 fn target(call: &Call) -> Result<(Tenant, String), Refusal> {
     #[derive(Deserialize)]
@@ -57,6 +64,15 @@ pub(super) async fn read(call: Call) -> Reply {
     let actor =
         call.page.look_up(async move |admin| Ok(admin.actor(&tenant, &address).await?)).await?;
     ok(call.page.redact(Body { actor }))
+}
+
+pub(super) async fn mailbox(call: Call) -> Reply {
+    let (tenant, address) = target(&call)?;
+    let found = call
+        .page
+        .look_up(async move |admin| admin.actor_mailbox(&tenant, &address).await.map_err(refusal))
+        .await?;
+    ok(call.page.redact(found))
 }
 
 fn version(fields: &Fields) -> Result<ActorVersion, Refusal> {

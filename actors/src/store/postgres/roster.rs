@@ -1,6 +1,7 @@
 //! Executes the [operators' reads of actors](meshwork_protocol::store::roster).
 
 use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::store::limits::LISTED_MESSAGES_MAX;
 use meshwork_protocol::store::roster::{
     ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow,
 };
@@ -35,7 +36,7 @@ const ACTORS: &str = "
             SELECT a.version, a.record FROM meshwork.states a WHERE a.tenant = u.tenant AND a.key = u.key OFFSET 0
         ) a ON true
     ) a CROSS JOIN LATERAL (
-        SELECT count(*) AS messages, (array_agg(s.id))[1] AS first FROM (
+        SELECT count(*) AS messages, (array_agg(s.id))[1] AS first, (array_agg(s.id))[2:$5] AS following FROM (
             SELECT s.id FROM meshwork.job_states s WHERE s.tenant = a.tenant AND s.serial_key = a.key AND s.state IN ({UNFINISHED})
             ORDER BY s.due_by & {BEHIND}, s.seq LIMIT $3
         ) s
@@ -93,6 +94,7 @@ fn actor(row: &Row) -> Result<ActorRow, RowError> {
         timers: timers.collect::<Result<_, RowError>>()?,
         messages: row.try_get::<_, i64>("messages")?.try_into()?,
         first: row.try_get::<_, Option<Uuid>>("first")?.map(job_id),
+        following: list::<Uuid>(row, "following")?.into_iter().map(job_id).collect(),
     })
 }
 
@@ -100,7 +102,14 @@ impl Read for ReadActors {
     fn query(&self) -> Step<'_> {
         let (tenants, keys): (Vec<&str>, Vec<&str>) =
             self.keys.iter().map(|it| (it.tenant.as_str(), &*it.key)).unzip();
-        step!(ACTORS, tenants, keys, self.messages_max as i64, self.bytes_max as i64)
+        step!(
+            ACTORS,
+            tenants,
+            keys,
+            self.messages_max as i64,
+            self.bytes_max as i64,
+            LISTED_MESSAGES_MAX as i32
+        )
     }
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {

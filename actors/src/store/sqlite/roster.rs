@@ -1,7 +1,7 @@
 //! Executes the [operators' reads of actors](meshwork_protocol::store::roster).
 
 use meshwork_protocol::id::{HandlerName, JobId};
-use meshwork_protocol::store::limits::LISTED_TIMERS_MAX;
+use meshwork_protocol::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
 use meshwork_protocol::store::roster::{
     ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow, after,
 };
@@ -86,11 +86,14 @@ fn actor(tx: &Tx<'_>, key: &StateKey, messages_max: usize) -> rusqlite::Result<A
         let (job, handler) = job(tx, number(timer.seq))?;
         Ok(TimerRow { job, handler, due_ms: tx.now.wall_ms(timer.due) })
     });
+    let mut listed =
+        messages.iter().take(LISTED_MESSAGES_MAX).map(|seq| job(tx, *seq).map(|(id, _)| id));
     Ok(ActorRow {
         state: states::read(tx, key, 0)?,
         timers: timers.collect::<rusqlite::Result<_>>()?,
         messages: messages.len(),
-        first: messages.first().map(|seq| job(tx, *seq)).transpose()?.map(|(id, _)| id),
+        first: listed.next().transpose()?,
+        following: listed.collect::<rusqlite::Result<_>>()?,
     })
 }
 

@@ -5,6 +5,7 @@ pub mod limits;
 mod listing;
 mod query;
 mod singletons;
+mod types;
 mod version;
 mod views;
 
@@ -12,5 +13,6 @@ pub use edits::{ActorError, checked_key, replacement};
 pub use listing::Listing;
 pub use query::{ActorCursor, ActorQuery, BadActorCursor};
 pub use singletons::SingletonStatus;
+pub use types::{ActorTypes, TypeSearch};
 pub use version::{ActorVersion, BadActorVersion};
-pub use views::{ActorDetails, ActorPage, ActorSummary, ActorTimer};
+pub use views::{ActorDetails, ActorMailbox, ActorPage, ActorSummary, ActorTimer};

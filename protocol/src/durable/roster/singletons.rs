@@ -14,6 +14,11 @@ pub struct SingletonStatus {
     pub name: String,
     /// The node that runs it. A node that has crashed is shown until its lease has expired.
     pub node: Option<NodeId>,
+    /// The time of its latest start, in milliseconds since the Unix epoch. Version 0.1.2 stores none.
+    pub started_ms: Option<u64>,
+    /// The number of starts after its first, including moves during deployments. A start on a node of
+    /// version 0.1.2 resets it.
+    pub restarts: u64,
     /// The revision of the code of its latest start.
     pub revision: u32,
     /// How many nodes in a row have crashed while they ran it.
@@ -30,11 +35,31 @@ impl SingletonStatus {
     /// Describes a record, given the leases of the mesh.
     #[doc(hidden)]
     pub fn of(name: String, holder: Holder, leases: &[LeaseRow]) -> Self {
-        let Holder { lease, revision, crashes, halted_until_ms, failures, error, .. } = holder;
+        let Holder {
+            lease,
+            started_ms,
+            restarts,
+            revision,
+            crashes,
+            halted_until_ms,
+            failures,
+            error,
+            ..
+        } = holder;
         let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
         let lease =
             lease.filter(|(node, of)| live.any(|it| it.node == *node && it.generation == *of));
         let (node, crashes) = (lease.map(|(node, _)| node), crashes.len());
-        Self { name, node, revision, crashes, halted_until_ms, failures, error }
+        Self {
+            name,
+            node,
+            started_ms,
+            restarts,
+            revision,
+            crashes,
+            halted_until_ms,
+            failures,
+            error,
+        }
     }
 }

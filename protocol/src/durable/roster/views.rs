@@ -109,6 +109,23 @@ impl ActorDetails {
     }
 }
 
+/// An actor with its next messages. It needs no state, so it also describes a new or damaged actor.
+#[derive(Clone, Debug, Serialize)]
+pub struct ActorMailbox {
+    /// The actor.
+    pub actor: ActorSummary,
+    /// Its first unfinished messages, in the order in which they are handled.
+    pub messages: Vec<FoundJob>,
+}
+
+impl ActorMailbox {
+    /// Describes an actor, given the jobs that its row names.
+    pub fn of(key: StateKey, row: &ActorRow, messages: Vec<FoundJob>) -> Self {
+        let first_message = messages.first().cloned();
+        Self { actor: ActorSummary { first_message, ..summarize(key, row).0 }, messages }
+    }
+}
+
 /// Returns an actor without its first message, and its record if that can be parsed.
 pub(super) fn summarize(
     StateKey { tenant, key }: StateKey,

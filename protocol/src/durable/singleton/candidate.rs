@@ -205,6 +205,8 @@ impl Candidate {
 
     fn acquire(&self, next: &mut Holder, reading: &Reading) -> Effect {
         next.lease = Some((self.config.first.node.clone(), reading.generation));
+        next.started_ms = Some(reading.unix_ms);
+        next.restarts += u64::from(next.token > 0);
         // The time makes the token grow even if the database has lost the latest record.
         next.token = next.token.saturating_add(1).max(reading.unix_ms);
         (next.revision, next.halted_until_ms) = (self.config.revision, None);

@@ -22,6 +22,10 @@ pub struct Holder {
     pub lease: Option<(NodeId, Generation)>,
     /// The fencing token of the latest start.
     pub token: u64,
+    /// The wall-clock time of the latest start.
+    pub started_ms: Option<u64>,
+    /// The number of starts after the first, for any reason.
+    pub restarts: u64,
     /// The revision of the code of the latest start.
     pub revision: u32,
     /// Whether the node drains. A kill then does not count as a crash.

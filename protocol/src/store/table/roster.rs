@@ -9,7 +9,7 @@ use crate::id::Tenant;
 use crate::store::claims::DueSet;
 use crate::store::clock::{DueTime, StoreTime};
 use crate::store::error::StoreResult;
-use crate::store::limits::LISTED_TIMERS_MAX;
+use crate::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
 use crate::store::queues::{HandlerQueue, unless_default};
 use crate::store::roster::{ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow};
 use crate::store::turns::StateKey;
@@ -44,11 +44,13 @@ impl Apply<ReadActors> for JobTable {
                 handler: self.rows[&timer.seq].spec.handler.clone(),
                 due_ms: now.wall_ms(timer.due),
             });
+            let listed = jobs.into_iter().flatten().take(m.messages_max.min(LISTED_MESSAGES_MAX));
             Ok(ActorRow {
                 state: self.read_state(key, 0),
                 timers: timers.take(LISTED_TIMERS_MAX).collect(),
                 messages: jobs.map_or(0, BTreeSet::len).min(m.messages_max),
                 first: jobs.and_then(BTreeSet::first).map(|(_, seq)| self.rows[seq].spec.id),
+                following: listed.skip(1).map(|(_, seq)| self.rows[seq].spec.id).collect(),
             })
         })
     }

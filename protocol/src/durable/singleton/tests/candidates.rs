@@ -141,3 +141,21 @@ fn record_keeps_the_released_fields() {
     assert!(new.contains(r#""lease":["a",2]"#) && new.contains(r#""token":7"#), "{new}");
     assert_eq!(&*Holder::key("feed").key, "singleton feed");
 }
+
+#[test]
+fn every_start_is_dated_and_counted() {
+    let (mut world, mut started_ms) = (World::new(1), None);
+    for restarts in 0..4 {
+        let (n, _) = world.await_start();
+        world.run(1_000);
+        let mut holder = world.holder();
+        holder.resume();
+        assert!(holder.restarts == restarts && holder.started_ms > started_ms, "{holder:?}");
+        started_ms = holder.started_ms;
+        if restarts == 1 {
+            world.restart(n, 0);
+        } else {
+            world.end_actor(n, Some("panic"));
+        }
+    }
+}

@@ -72,6 +72,12 @@ pub(super) async fn actors_are_listed_if_they_have_a_state_or_a_message(t: Subje
         .await;
     put(&t, [serial(5, "a/flow"), JobSpec { tenant: acme.clone(), ..message(6, "a/Z") }]).await;
     cancel(&t, [4]).await;
+    let types = [("a", 5), ("a-b", 1), ("b", 1)]
+        .map(|(name, actors)| json!({ "name": name, "actors": actors, "exact": true }));
+    let found = t.admin().actor_types(None).await.unwrap();
+    assert_eq!(json!(found), json!({ "types": types, "cut_short": false }));
+    let damaged = t.admin().actor_mailbox(&acme, "b/1").await.unwrap();
+    assert_eq!((damaged.actor.format, damaged.actor.bytes, damaged.messages.len()), (None, 7, 0));
     let all = ActorQuery::new;
     for (query, expected) in [
         (all(), "a/Z b/1 a-b/1 a/% a/1 a/10 a/é"),
@@ -110,6 +116,11 @@ pub(super) async fn reads_of_actors_keep_their_bounds(t: Subject) {
         ask(&t.store, ReadActors { keys, messages_max: 5, bytes_max: RECORD.len() }).await.unwrap();
     let rows: Vec<_> = rows.iter().map(|it| (it.state.version, it.messages, it.first)).collect();
     assert_eq!(rows, [(-1, 0, None), (0, 5, Some(id(1))), (-1, 1, Some(id(10)))]);
+
+    put(&t, (11..41).map(|n| message(n, "a/5"))).await;
+    let found = t.admin().actor_mailbox(&Tenant::default_tenant(), "a/5").await.unwrap();
+    let listed: Vec<_> = found.messages.iter().map(|job| job.id).collect();
+    assert_eq!((found.actor.messages, listed), (30, Vec::from_iter((11..31).map(id))));
 }
 
 pub(super) async fn an_actor_shows_its_live_timers_first_message_and_shelved_names(t: Subject) {
