@@ -22,7 +22,7 @@ export function Dialog({ title, children }) {
   useLayoutEffect(() => {
     const [restore, opened] = [bookmarkFocus(), element.current];
     opened?.showModal();
-    /** @type {HTMLElement | null | undefined} */ (opened?.querySelector("input, select"))?.focus();
+    /** @type {HTMLElement | null | undefined} */ (opened?.querySelector("input, select, textarea"))?.focus();
     return () => {
       opened?.close();
       queueMicrotask(restore);

@@ -6,6 +6,7 @@ import { jsonBlock, parseExactly } from "./exact.js";
 import { Card, jobLink } from "./parts.js";
 import { h } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
+import { actorHref, actorPath, withQuery } from "./route.js";
 import { ChangeButton } from "./session.js";
 import { table } from "./table.js";
 import { relative, span } from "./text.js";
@@ -56,10 +57,10 @@ export const mailbox = ({ mailbox: rows }) => rows.length > 0 && h(Card, { id: "
   ],
 }));
 
-/** @param {{ path: string, address: string }} props */
-function ActorCard({ path, address }) {
-  const actor = /** @type {Actor | undefined} */ (useResource(path, REFRESH_MS, parseExactly).data)?.actor;
-  return actor && h(Card, { id: "actor", title: `State of ${address}` },
+/** @param {{ path: string, address: string, tenant: string }} props */
+function ActorCard({ path, address, tenant }) {
+  const actor = /** @type {Actor | undefined} */ (useResource(withQuery(path, { tenant }), REFRESH_MS, parseExactly).data)?.actor;
+  return actor && h(Card, { id: "actor", title: `State of ${address}`, tools: h("a", { href: actorHref(address, tenant) }, "Show actor") },
     jsonBlock(actor.state),
     actor.timers && h("p", { class: "muted" }, `Timers: ${Object.keys(actor.timers).join(", ")}`));
 }
@@ -70,9 +71,6 @@ function ActorCard({ path, address }) {
  * @param {string} tenant
  */
 export function actorState(address, tenant = "default") {
-  const parts = address?.match(/^([^/]+)\/(.+)$/s)?.slice(1);
-  // A browser resolves these as segments of the path.
-  if (!address || !parts || parts.some((it) => it === "." || it === "..")) return null;
-  const path = `actors/${parts.map(encodeURIComponent).join("/")}?${new URLSearchParams({ tenant })}`;
-  return h(ActorCard, { key: path, path, address });
+  const path = address && actorPath(address);
+  return path ? h(ActorCard, { key: path, path, address, tenant }) : null;
 }

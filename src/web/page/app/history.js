@@ -1,5 +1,6 @@
 // The charts of the last hour, day or week, for the whole mesh or one queue or handler.
 
+import { Handlers, jobsHref } from "./handlers.js";
 import { Card, loaded } from "./parts.js";
 import { Plot } from "./plot.js";
 import { Fragment, h, useState } from "./preact.js";
@@ -15,21 +16,24 @@ import { capital, date, exactSpan, relative, span, whole } from "./text.js";
 const EVERY_MS = 20_000;
 const NODE_COLOURS = ["blue", "orange", "green", "purple", "red", "muted"];
 
-/** @param {{ history: History }} props */
-function Charts({ history }) {
+/** @param {{ history: History, selection: import("./handlers.js").Selection }} props */
+function Charts({ history, selection }) {
   const [cursor, setCursor] = useState(/** @type {number | undefined} */ (undefined));
   /** @type {(name: string, colour: string, field: keyof History["points"][number]) => Line} */
   const line = (name, colour, field) => ({ name, colour, values: history.points.map((it) => it[field]) });
-  /** @type {(title: string, format: typeof span, ...lines: Line[]) => import("preact").ComponentChildren} */
-  const plot = (title, format, ...lines) => h(Plot, { title, history, lines, format, isTime: format === span, cursor, setCursor });
+  /** @type {(title: string, event: string, format: typeof span, ...lines: Line[]) => import("preact").ComponentChildren} */
+  const plot = (title, event, format, ...lines) => h(Plot, {
+    title, history, lines, format, isTime: format === span, cursor, setCursor,
+    jobsAt: (/** @type {number} */ ms) => jobsHref(selection, event, ms, ms + history.step_ms),
+  });
   const step = exactSpan(history.step_ms).replace(/^1 /, "");
   return h("div", { id: "plots" },
-    plot(`Completions per ${step}`, whole, line("succeeded", "green", "succeeded")),
-    plot(`Failures per ${step}`, whole, line("failed attempts", "red", "failed")),
-    plot("Backlog", whole, line("most due jobs", "purple", "due")),
-    plot("Wait", span, line("median", "blue", "wait_p50_ms"), line("p99", "orange", "wait_p99_ms")),
-    plot("Run time", span, line("median", "blue", "run_p50_ms"), line("p99", "orange", "run_p99_ms")),
-    plot("Mean run time by node", span, ...history.nodes.map((it, at) => ({ name: it.node, colour: NODE_COLOURS[at], values: it.run_mean_ms }))));
+    plot(`Completions per ${step}`, "succeeded", whole, line("succeeded", "green", "succeeded")),
+    plot(`Failures per ${step}`, "failed", whole, line("failed attempts", "red", "failed")),
+    plot("Backlog", "unfinished", whole, line("most due jobs", "purple", "due")),
+    plot("Wait", "unfinished", span, line("median", "blue", "wait_p50_ms"), line("p99", "orange", "wait_p99_ms")),
+    plot("Run time", "ran", span, line("median", "blue", "run_p50_ms"), line("p99", "orange", "run_p99_ms")),
+    plot("Mean run time by node", "ran", span, ...history.nodes.map((it, at) => ({ name: it.node, colour: NODE_COLOURS[at], values: it.run_mean_ms }))));
 }
 
 /** @param {History["marks"][number]} mark */
@@ -37,9 +41,9 @@ const markLine = ({ at_ms, kind, text }) => h("li", { class: kind === "start" ? 
   h("p", null, capital(text)), h("small", null, `${relative(at_ms)} · ${date(at_ms)}`));
 
 /** @param {{ route: import("./route.js").Route }} props */
-export function HistoryView({ route: { params: { period = "hour", queue = "", handler = "" } } }) {
-  const params = { period, queue, handler };
-  const resource = /** @type {import("./resource.js").Resource<History>} */ (useResource(withQuery("history", params), EVERY_MS));
+export function HistoryView({ route: { params: { period = "hour", queue = "", handler = "", sort = "" } } }) {
+  const params = { period, queue, handler, sort };
+  const resource = /** @type {import("./resource.js").Resource<History>} */ (useResource(withQuery("history", { period, queue, handler }), EVERY_MS));
   /** @type {(name: "queue" | "handler", known?: string[]) => import("preact").ComponentChildren} */
   const choice = (name, known = []) => h("select", {
     name, "aria-label": capital(name), value: params[name],
@@ -54,9 +58,10 @@ export function HistoryView({ route: { params: { period = "hour", queue = "", ha
       choice("handler", resource.data?.handlers)),
     loaded(resource, (history) => h(Fragment, null,
       history.slowdowns.length > 0 && h("section", { id: "attention", "aria-label": "Needs attention" }, h("ul", null, slowdownItems(history.slowdowns, period))),
-      h(Charts, { key: period, history }),
+      h(Charts, { key: period, history, selection: params }),
       h("p", { id: "provenance", class: "muted" },
-        "The figures cover the whole mesh, and the last point is still growing. Dashed lines mark node starts and operators' actions. ",
+        "Click a chart to list the jobs of that time. The figures cover the whole mesh, and the last point is still growing. Dashed lines mark node starts and operators' actions. ",
         "The last chart has the six slowest nodes, over all queues of the chosen handlers."),
+      h(Handlers, { history, selection: params }),
       history.marks.length > 0 && h(Card, { id: "timeline", title: "Node starts and actions" }, h("ol", null, history.marks.map(markLine).reverse())))));
 }

@@ -6,6 +6,10 @@ import type { components, paths } from "openapi";
 type Schemas = components["schemas"];
 type Json<Operation> = Operation extends { responses: { 200: { content: { "application/json": infer Body } } } } ? Body : never;
 
+export type ActorMailbox = Schemas["ActorMailbox"];
+export type ActorPage = Schemas["ActorPage"];
+export type ActorSummary = Schemas["Actor"];
+export type ActorTypes = Schemas["ActorTypes"];
 export type Attention = Schemas["Attention"];
 export type Done = Schemas["Done"];
 export type Event = Schemas["Event"];
@@ -20,6 +24,7 @@ export type Queue = Schemas["Queue"];
 export type RelatedJob = Schemas["RelatedJob"];
 export type Schedule = Schemas["Schedule"];
 export type Session = Schemas["Session"];
+export type Singleton = Schemas["Singleton"];
 export type Status = Schemas["Status"];
 export type Wait = Schemas["Wait"];
 

@@ -1,4 +1,4 @@
-// Keeps the view and its parameters in the URL's fragment: `#VIEW`, `#VIEW?NAME=VALUE` or `#jobs/ID`.
+// Keeps the view and its parameters in the URL's fragment: `#VIEW`, `#VIEW?NAME=VALUE` or `#VIEW/ID`.
 
 import { setToken } from "./client.js";
 import { Shared } from "./shared.js";
@@ -48,6 +48,22 @@ export const href = (view, params = {}) => withQuery(`#${view}`, params);
 
 /** @param {string} id */
 export const jobHref = (id) => `#jobs/${encodeURIComponent(id)}`;
+
+/**
+ * @param {string} address
+ * @param {string} [tenant]
+ */
+export const actorHref = (address, tenant) => href(`actors/${encodeURIComponent(address)}`, { tenant: tenant === "default" ? null : tenant });
+
+/**
+ * Returns the API's path for an actor, unless no URL can name this address.
+ * @param {string} address
+ */
+export function actorPath(address) {
+  const parts = address.match(/^([^/]+)\/(.+)$/s)?.slice(1);
+  // A browser resolves these as segments of the path.
+  return parts?.every((it) => it !== "." && it !== "..") ? `actors/${parts.map(encodeURIComponent).join("/")}` : null;
+}
 
 /**
  * Changes the URL without adding an entry to the history.

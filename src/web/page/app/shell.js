@@ -1,5 +1,6 @@
 // The frame of the page: the navigation, the state of the connection, and the choice of the view.
 
+import { ActorsView } from "./actors.js";
 import { connection, isStoreDown, node } from "./client.js";
 import { closeDialog, dialog } from "./dialog.js";
 import { keepFocusAcrossRenders } from "./focus.js";
@@ -15,6 +16,7 @@ import { href, route } from "./route.js";
 import { SchedulesView } from "./schedules.js";
 import { Account, TokenForm, session } from "./session.js";
 import { Shared } from "./shared.js";
+import { SingletonsView } from "./singletons.js";
 import { capital, sentence, shortId, timeOfDay } from "./text.js";
 
 /** @import { ComponentChildren, ComponentType } from "preact" */
@@ -24,11 +26,15 @@ import { capital, sentence, shortId, timeOfDay } from "./text.js";
 
 /** @type {Map<string, ComponentType<{ route: Route }>>} */
 const VIEWS = new Map(Object.entries({
-  overview: OverviewView, jobs: JobsView, history: HistoryView, limits: LimitsView, schedules: SchedulesView, nodes: NodesView,
+  overview: OverviewView, jobs: JobsView, actors: ActorsView, singletons: SingletonsView,
+  history: HistoryView, limits: LimitsView, schedules: SchedulesView, nodes: NodesView,
 }));
 /** The views of the serving node's event stream, which main.js draws. */
 const LIVE_VIEWS = ["mesh", "flow", "passes"];
 const SESSION_EVERY_MS = 30_000;
+
+/** @param {string} view */
+const label = (view) => (view === "flow" ? "Throughput" : capital(view));
 
 /** Why the event stream is interrupted, and when its last event arrived. */
 export const streamCut = new Shared(/** @type {{ reason: string, heardMs?: number } | null} */ (null));
@@ -58,7 +64,7 @@ function Connection() {
 function Header() {
   const current = useView();
   /** @param {string} name */
-  const link = (name) => h("a", { key: name, href: href(name), "aria-current": name === current ? "page" : undefined }, capital(name));
+  const link = (name) => h("a", { key: name, href: href(name), "aria-current": name === current ? "page" : undefined }, label(name));
   return h(Fragment, null,
     h("h1", null, h("img", { src: "icon.svg", alt: "" }), "meshwork"),
     h("nav", { "aria-label": "Views" }, h("div", null, [...VIEWS.keys()].map(link)), h("div", null, LIVE_VIEWS.map(link))),
@@ -88,7 +94,8 @@ function SignedIn({ showLive }) {
     return () => showLive(undefined);
   }, [live]);
   useEffect(() => {
-    document.title = [current.id ? `Job ${shortId(current.id)}` : name && capital(name), "meshwork"].filter(Boolean).join(" · ");
+    const item = name === "actors" ? current.id : `Job ${shortId(current.id)}`;
+    document.title = [current.id ? item : name && label(name), "meshwork"].filter(Boolean).join(" · ");
   }, [name, current.id]);
 
   // A new view starts at its top, and so does the next Tab.
