@@ -64,6 +64,7 @@ impl Bench {
             process: None,
             slots: 4,
             handlers: HandlerSet::new(names).expect("a few handlers"),
+            term: None,
         };
         store.call(register).await.expect("it registers");
         let owner = Owner { node, generation: Generation(1) };

@@ -82,6 +82,7 @@ impl Asker {
             process: None,
             slots: 4,
             handlers: HandlerSet::new([handler.clone()]).expect("one handler"),
+            term: None,
         };
         store.call(register).await.expect("it registers");
         let arguments = serde_json::to_string(&Nothing::new()).expect("a text is JSON");

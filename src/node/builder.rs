@@ -918,8 +918,8 @@ impl MeshBuilder {
     /// Sets how long the node's lease stays valid after each renewal. The node keeps its claimed
     /// jobs only while its lease is valid.
     ///
-    /// This is also how long the jobs of a dead node may wait before they are requeued. The value
-    /// must be the same on every node. Defaults to 15 s.
+    /// This is also how long the jobs of a dead node may wait before they are requeued. Nodes
+    /// link only if they have the same value. Defaults to 15 s.
     ///
     /// Range: 100ms to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
     #[doc(alias = "lease_ttl")]

@@ -149,6 +149,7 @@ impl TestMesh {
             process: None,
             slots: 1,
             handlers: runners.set.clone(),
+            term: None,
         };
         let owner = Owner { node, generation: mesh.store().call(register).await?.generation };
         Ok(Self { driver: Arc::new(Driver { mesh, runners, owner, now_ms }) })

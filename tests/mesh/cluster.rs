@@ -635,6 +635,7 @@ async fn a_node_whose_name_a_newer_generation_has_taken_stops_and_takes_it_not_b
         process: None,
         slots: 1,
         handlers: Default::default(),
+        term: None,
     };
     let newer = handle.call(replacement).await.unwrap().generation;
     assert_eq!(mesh.stopped().await, StopReason::Fenced { by: newer });

@@ -302,8 +302,17 @@ impl Carrier for LeaseKeeper {
                 let handlers = identity.handlers.clone();
                 // It is this process that lost its last lease.
                 let (ended, process) = (false, identity.process.clone());
-                let register =
-                    Register { node, at_least, gossip, over, ended, process, slots, handlers };
+                let register = Register {
+                    node,
+                    at_least,
+                    gossip,
+                    over,
+                    ended,
+                    process,
+                    slots,
+                    handlers,
+                    term: Some(self.driver.machine().term()),
+                };
                 Self::when(ctx, store.register.call(register), Input::Registered);
             }
             Effect::GenerationChanged(generation) => {

@@ -139,6 +139,7 @@ async fn open_and_register(path: &Path, name: &str) {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     let registered = ask(&StoreHandle::of(&store), register).await.unwrap();
     say(format_args!("generation {}", registered.generation));

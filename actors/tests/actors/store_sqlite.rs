@@ -443,6 +443,7 @@ async fn a_lease_outlives_the_process_and_tokens_go_on() {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     let expected = Registered { generation: Generation(2), requeued: vec![id(1)], dead: vec![] };
     assert_eq!(ask(&store, register).await, Ok(expected));

@@ -42,8 +42,8 @@ pub fn advice(all: &[NodeStatus]) -> Option<String> {
         || all.iter().filter(|it| is_live(it)).filter_map(|it| Some((it.lease_term?, &it.node)));
     Some(match terms().min().zip(terms().max()) {
         Some(((short, one), (long, other))) if short < long => format!(
-            "Warning: lease_term is {short:?} on {one} but {long:?} on {other}, so {one} may take over \
-             jobs that still run. Use one value. {ADVICE}"
+            "{ADVICE} They also need the same lease_term, which is {short:?} on {one} but {long:?} \
+             on {other}."
         ),
         _ => ADVICE.into(),
     })

@@ -349,6 +349,8 @@ pub struct Register {
     /// What it runs: the jobs that it can claim. Put on record under its digest, for other nodes to
     /// read.
     pub handlers: HandlerSet,
+    /// The term of the lease, which other nodes wait out even if their own is shorter.
+    pub term: Option<Duration>,
 }
 
 impl Request for Register {
@@ -441,6 +443,8 @@ pub struct LeaseRow {
     pub process: Option<String>,
     /// The digest of its handlers and queues.
     pub handlers: HandlersDigest,
+    /// The holder's term. That of a node of 0.1.2 is unknown until the node has reported.
+    pub term: Option<Duration>,
 }
 
 /// Ends the lease of a generation that was seen not to renew: reaped if `renewals` is still the same,

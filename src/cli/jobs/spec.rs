@@ -190,6 +190,7 @@ mod tests {
                 gossip: None,
                 process: None,
                 handlers: Default::default(),
+                term: None,
             }
         };
         let leases = vec![lease("a"), lease("b"), lease("c")];

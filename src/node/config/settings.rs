@@ -762,7 +762,7 @@ static SETTINGS: &[Setting] = &[
         "lease_term",
         Field::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
         "How long a node's lease stays valid after each renewal (the lease TTL). The jobs of a \
-         dead node wait up to this long, and the value must be the same on every node. The lease \
+         dead node wait up to this long. Nodes link only if they have the same value. The lease \
          is renewed with one write every third of the term. A shorter term recovers jobs sooner \
          but tolerates only shorter store outages.",
     ),

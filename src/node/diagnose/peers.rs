@@ -48,10 +48,10 @@ fn links(config: &Config, nodes: &[NodeStatus]) -> Vec<Finding> {
     let differs = nodes.iter().filter(|it| it.state != NodeState::Unreachable).find_map(|it| {
         let term = it.lease_term.filter(|term| term.as_millis() != own.as_millis())?;
         let text = format!(
-            "lease_term is {term:?} on `{}` but {own:?} on this node; use one value",
+            "lease_term is {term:?} on `{}` but {own:?} on this node, so the two cannot link",
             it.node
         );
-        Some(Severity::Error.of("peers", text))
+        Some(Severity::Warning.of("peers", text))
     });
     texts.map(|text| Severity::Ok.of("peers", text)).chain(differs).collect()
 }

@@ -4,7 +4,7 @@ use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::process;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::jobs::lease::{LeaseConfig, Predecessor, Succession};
-use meshwork_protocol::store::{LeaseOf, LeaseRow, ListNodes, Reap, Reaped, StoreError};
+use meshwork_protocol::store::{LeaseOf, LeaseRow, Reap, Reaped, StoreError};
 
 /// Returns whether the process of a lease has exited, if that is known.
 pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
@@ -12,16 +12,14 @@ pub(super) fn has_exited(lease: &LeaseRow) -> Option<bool> {
 }
 
 /// Waits until `lease` may be replaced, and returns the jobs that this has released. Returns `None`
-/// if the holder is alive. `config` applies unless the holder has reported its own term.
+/// if the holder is alive. `config` applies if the holder's term is unknown.
 pub(super) async fn outlast(
     store: &StoreHandle,
     lease: &LeaseRow,
     config: LeaseConfig,
 ) -> Result<Option<Reaped>, StoreError> {
     let LeaseRow { owner, renewals, .. } = lease;
-    let nodes = store.call(ListNodes).await?;
-    let term = nodes.iter().find(|it| it.node == owner.node).and_then(|it| it.lease_term);
-    let config = term.and_then(|term| LeaseConfig::with_term(term).ok()).unwrap_or(config);
+    let config = config.of_holder(lease.term);
     tracing::warn!(
         holder = %owner,
         term = ?config.term(),

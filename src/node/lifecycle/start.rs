@@ -231,6 +231,7 @@ pub(crate) async fn register(
             process: process.clone(),
             slots,
             handlers: handlers.clone(),
+            term: Some(lease.term()),
         };
         let registered_at = Clock.now();
         match store.call(register).await {

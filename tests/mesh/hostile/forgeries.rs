@@ -249,6 +249,7 @@ async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_
         process: None,
         slots: 1,
         handlers: Default::default(),
+        term: None,
     };
     cluster.store.call(register).await.unwrap();
     let relay = async {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::{Generation, MeshBuilder, NodeState, StartError, StopReason};
 use meshwork_protocol::id::Owner;
-use meshwork_protocol::store::{Register, Renew};
+use meshwork_protocol::store::{Leases, Register, Renew};
 use meshwork_test_support::ports;
 use meshwork_test_support::specimens::key;
 use meshwork_test_support::stores::Subject;
@@ -29,6 +29,7 @@ async fn register(t: &Subject, id: &str, gossip: Option<std::net::SocketAddr>) -
         process: Some("another-machine 1 1 1".into()),
         slots: 1,
         handlers: Default::default(),
+        term: None,
     };
     let generation = t.store.call(register).await.unwrap().generation;
     Owner { node: id.parse().unwrap(), generation }
@@ -85,6 +86,23 @@ async fn replicas_link_only_with_a_key_and_are_reported_accordingly() {
     for mesh in [a, b, c] {
         shut_down(&mesh).await;
     }
+}
+
+#[actix::test]
+async fn a_replica_with_a_shorter_term_reaps_no_live_one() {
+    let t = Subject::sqlite();
+    let long = replica(&t).lease_term(Duration::from_secs(3_600)).start().await.unwrap();
+    let short = replica(&t).start().await.unwrap();
+    let silent = register(&t, "silent", None).await.node;
+    let holders = async || {
+        let leases = t.store.call(Leases).await.unwrap();
+        leases.into_iter().map(|row| row.owner.node).collect::<Vec<_>>()
+    };
+    eventually("the short term has passed", async || !holders().await.contains(&silent)).await;
+    shut_down(&short).await;
+    assert!(holders().await.contains(long.id()));
+    assert_eq!(long.generation(), Generation(1));
+    shut_down(&long).await;
 }
 
 #[actix::test]

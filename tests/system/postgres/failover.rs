@@ -33,6 +33,7 @@ async fn register_again(store: &StoreHandle, owner: &Owner) -> Owner {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     Owner { generation: ask(store, again).await.unwrap().generation, ..owner.clone() }
 }

@@ -117,6 +117,7 @@ async fn repeated_registration_is_not_taken_for_another_process() {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     let generation = ask(&store, again.clone()).await.unwrap().generation;
     assert_eq!(renew(&store, &Owner { generation, ..a }).await, Ok(vec![]));

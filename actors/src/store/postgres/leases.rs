@@ -4,6 +4,8 @@
 //! jobs finish because a lease ends, their dependants are updated after the commit. That work can
 //! therefore neither roll back a renewal nor delay the takeover of a dead node's jobs.
 
+use std::time::Duration;
+
 use actix_rt::time::Instant;
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{FencingToken, Generation, HandlerName, NodeId, Owner, StoreId};
@@ -21,18 +23,28 @@ use super::link::{Link, Trouble};
 use super::orphans::orphan;
 use super::reads::Read;
 use super::requests::Pending;
-use super::rows::{RowError, job_id, number, unsigned};
+use super::rows::{RowError, job_id, millis, number, unsigned};
 use super::session::{Access, Session, Tries};
 use super::step::{Step, step};
 use super::task::Task;
 use super::upkeep::{settle_rest, tidy};
 
-const LEASE: &str = "
-    SELECT id, generation, renewals, reaped, gossip, process, handlers FROM meshwork.nodes
-    WHERE id = $1 AND generation > 0";
-const LEASES: &str = "
-    SELECT id, generation, renewals, reaped, gossip, process, handlers FROM meshwork.nodes
-    WHERE NOT reaped ORDER BY id";
+/// Selects leases. A node of schema 3 registers no term, but has one in its report.
+macro_rules! leases {
+    ($filter:literal) => {
+        concat!(
+            r#"
+    SELECT id, generation, renewals, reaped, gossip, process, handlers, CASE WHEN generation_of_4 = generation THEN term_ms ELSE (
+        SELECT substring(r.report, '"lease_term_ms":([1-9][0-9]*)')::bigint FROM meshwork.node_reports r
+        WHERE r.node = n.seq AND r.generation = n.generation
+    ) END FROM meshwork.nodes n "#,
+            $filter
+        )
+    };
+}
+
+const LEASE: &str = leases!("WHERE id = $1 AND generation > 0");
+const LEASES: &str = leases!("WHERE NOT reaped ORDER BY id");
 const LOCK_LEASE: &str = "SELECT meshwork.lock_lease($1, true)";
 /// Ends the exchanges of an expired lease that have been running for long. The server cannot commit an exchange
 /// until it has sent the reply, which a frozen node does not read.
@@ -56,7 +68,7 @@ const REGISTER: &str = "
     UPDATE meshwork.nodes SET generation = $2, renewals = 0, reaped = false, gossip = $3, handlers = $4, slots = $5,
         process = $6, foretold = 0, stamp = $7, epoch = (SELECT s.epoch FROM meshwork.store s),
         queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
-        must_drain = false, generation_of_4 = $2, renewed_ms = meshwork.unix_ms()
+        must_drain = false, generation_of_4 = $2, term_ms = $8, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
 /// Also records how the lease ended, which tells a shutdown from a crash.
 const END: &str = "
@@ -132,13 +144,14 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let handlers: Vec<&str> = request.handlers.names().map(HandlerName::as_str).collect();
     let gossip = request.gossip.map(|gossip| gossip.to_string());
     let (slots, process) = (i64::from(request.slots), request.process.as_deref());
+    let term_ms = request.term.map(millis);
     let defaults: Vec<_> = request.handlers.defaults().map(|(_, defaults)| defaults).collect();
     let queues: Vec<&str> = defaults.iter().map(|it| queue_name(it.queue.as_ref())).collect();
     let attempts: Vec<i64> = defaults.iter().map(|it| it.max_attempts.into()).collect();
     link.commit(&[
         step!(NOTE_HANDLERS, digest, &*handlers),
         step!(NOTE_QUEUES, digest, request.handlers.queues()),
-        step!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp),
+        step!(REGISTER, seq, number(generation.0), gossip, digest, slots, process, stamp, term_ms),
         step!("SELECT meshwork.record_defaults($1, $2, $3, $4)", seq, &*handlers, queues, attempts),
     ])
     .await?;
@@ -281,5 +294,10 @@ fn lease(row: &Row) -> Result<LeaseRow, RowError> {
         gossip: row.try_get::<_, Option<&str>>(4)?.map(str::parse).transpose()?,
         process: row.try_get(5)?,
         handlers: HandlersDigest(unsigned(row.try_get(6)?)?),
+        term: row
+            .try_get::<_, Option<i64>>(7)?
+            .map(unsigned)
+            .transpose()?
+            .map(Duration::from_millis),
     })
 }

@@ -88,7 +88,7 @@ impl Operation for Register {
             .prepare_cached(
                 "UPDATE nodes
                  SET generation = ?2, renewals = 0, reaped = 0, gossip = ?3, handlers = ?4,
-                     slots = ?5, process = ?6, foretold = 0, must_drain = 0, renewed_ms = ?7
+                     slots = ?5, process = ?6, foretold = 0, must_drain = 0, renewed_ms = ?7, term_ms = ?8
                  WHERE seq = ?1",
             )?
             .execute((
@@ -99,6 +99,7 @@ impl Operation for Register {
                 self.slots,
                 &self.process,
                 now_ms,
+self.term.map(|term| number(term.as_millis() as u64)),
             ))?;
         record_queues(tx, &self.handlers)?;
         record_defaults(tx, seq, generation, &self.handlers)?;

@@ -90,7 +90,7 @@ impl Operation for LeaseOf {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection
             .prepare_cached(
-                "SELECT id, generation, renewals, reaped, gossip, process, handlers FROM nodes
+                "SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM nodes
                  WHERE id = ?1 AND generation > 0",
             )?
             .query_row([self.node.as_str()], lease)
@@ -105,7 +105,7 @@ impl Operation for Leases {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         tx.connection
             .prepare_cached(
-                "SELECT id, generation, renewals, reaped, gossip, process, handlers FROM nodes
+                "SELECT id, generation, renewals, reaped, gossip, process, handlers, term_ms FROM nodes
                  INDEXED BY meshwork_live_nodes WHERE reaped = 0 ORDER BY id",
             )?
             .query_map([], lease)?
@@ -128,6 +128,7 @@ fn lease(row: &Row<'_>) -> rusqlite::Result<LeaseRow> {
         handlers: HandlersDigest(unsigned(row, 6)?),
         gossip: gossip
             .map_err(|e| rusqlite::Error::FromSqlConversionFailure(4, Type::Text, Box::new(e)))?,
+        term: row.get::<_, Option<i64>>(7)?.map(|ms| Duration::from_millis(ms.unsigned_abs())),
     })
 }
 

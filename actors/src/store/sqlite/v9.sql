@@ -80,6 +80,8 @@ DROP INDEX serial_keys;
 CREATE INDEX serial_keys ON job_states (tenant, serial_key, due_by & 2)
     WHERE serial_key IS NOT NULL AND finished_ms IS NULL;
 
+-- The term of the node's lease.
+ALTER TABLE nodes ADD COLUMN term_ms INTEGER;
 -- No regular request reads the nodes that left long ago.
 CREATE INDEX meshwork_live_nodes ON nodes (id) WHERE reaped = 0;
 CREATE INDEX meshwork_departed_nodes ON nodes (renewed_ms) WHERE reaped = 1;

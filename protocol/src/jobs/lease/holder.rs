@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::LeaseConfig;
 use super::held::{HeldLease, HeldLeaseEffect, LossReason, RenewOutcome};
@@ -272,6 +273,11 @@ impl LeaseHolder {
         &self.me
     }
 
+    /// Returns the term of this node's leases.
+    pub fn term(&self) -> Duration {
+        self.config.term()
+    }
+
     fn renewed(&mut self, now: Instant, sent_at: Instant, answer: &StoreResult<Vec<Claim>>) {
         let Stage::Held(lease) = &mut self.stage else { return };
         let outcome = match answer {
@@ -454,7 +460,8 @@ impl Machine for LeaseHolder {
             Input::Leases(Ok(rows)) => {
                 self.link_watch.handle_leases(now, &rows);
                 let live = rows.into_iter().filter(|row| !row.reaped);
-                self.observer.handle_leases(now, live.map(|row| (row.owner, row.renewals)));
+                self.observer
+                    .handle_leases(now, live.map(|row| (row.owner, row.renewals, row.term)));
             }
             Input::Reaped { owner, answer } => self.reaped(now, owner, answer),
             // Without a lease the node holds nothing, and its next registration requeues the jobs.

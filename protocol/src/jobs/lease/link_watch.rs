@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::LeaseConfig;
 use crate::handlers::HandlersDigest;
@@ -56,7 +55,7 @@ struct Streams {
 #[derive(Debug)]
 pub(super) struct LinkWatch {
     me: NodeId,
-    overdue_after: Duration,
+    config: LeaseConfig,
     leases: BTreeMap<Owner, Lease>,
     /// Whether each member is present. An absent one is kept while it has a lease.
     members: BTreeMap<NodeId, bool>,
@@ -72,7 +71,7 @@ impl LinkWatch {
     pub(super) fn new(config: LeaseConfig, me: NodeId) -> Self {
         Self {
             me,
-            overdue_after: config.period() * 2,
+            config,
             leases: BTreeMap::new(),
             members: BTreeMap::new(),
             silent: BTreeSet::new(),
@@ -102,7 +101,8 @@ impl LinkWatch {
             if row.renewals > lease.renewals {
                 (lease.renewals, lease.renewed_at) = (row.renewals, now);
             }
-            lease.is_overdue = now > lease.renewed_at + self.overdue_after;
+            lease.is_overdue =
+                now > lease.renewed_at + self.config.of_holder(row.term).period() * 2;
             // The review clears this if the node answers.
             lease.renewals_when_lost.get_or_insert(lease.renewals);
             self.leases.insert(row.owner.clone(), lease);
@@ -228,6 +228,7 @@ mod tests {
             gossip: None,
             process: None,
             handlers: HandlersDigest(7),
+            term: None,
         };
         it.handle_leases(at_ms(ms), &[row("a"), row("b")]);
         cause(it)

@@ -11,7 +11,8 @@
 //! measures the term from when it sent a renewal, which is before any observer can see that
 //! renewal. The holder shortens the term in case its clock is slow, and the observer lengthens it
 //! in case its clock is fast. The reap request also carries the renewal count that the observer
-//! saw, so a renewal in between makes it fail.
+//! saw, so a renewal in between makes it fail. The holder's term is stored with its lease, so the
+//! two nodes need not have the same one.
 //!
 //! The invariant holds as long as the rates of any two clocks differ by at most
 //! [`LeaseConfig::drift_ppm`] and the clocks keep counting while a machine is suspended. Anything
@@ -36,7 +37,7 @@ pub use succession::{Predecessor, Succession};
 
 use crate::time::micros;
 
-/// How long leases hold. Every node of a mesh has the same.
+/// How long a node's leases hold. Linked nodes have the same term, but unlinked ones may not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseConfig {
     term: Duration,
@@ -99,6 +100,11 @@ impl LeaseConfig {
     /// [`LeaseConfigError::Term`].
     pub fn with_term(term: Duration) -> Result<Self, LeaseConfigError> {
         Self::new(term, 1_000, term / 20)
+    }
+
+    /// Returns the configuration by which to judge a lease whose holder has `term`, if that is known.
+    pub fn of_holder(self, term: Option<Duration>) -> Self {
+        Self { term: term.map_or(self.term, |term| term.clamp(TERM_MIN, TERM_MAX)), ..self }
     }
 
     /// The term.

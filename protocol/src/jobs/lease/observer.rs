@@ -90,6 +90,8 @@ pub struct Observer {
 struct Seen {
     renewals: u64,
     since: Instant,
+    /// For how long after `since` the lease has to stay unchanged.
+    unchanged: Duration,
     /// No other reaping is sent before this.
     reap_floor: Instant,
 }
@@ -116,28 +118,36 @@ impl Observer {
         }
     }
 
-    /// A listing of all leases that are not ended: owner and renewals. It arrived at `now`.
+    /// A listing of all leases that are not ended: owner, renewals and term. It arrived at `now`.
     ///
     /// Of more than [`LEASES_MAX`] the first by owner are followed.
-    pub fn handle_leases(&mut self, now: Instant, leases: impl IntoIterator<Item = (Owner, u64)>) {
+    pub fn handle_leases(
+        &mut self,
+        now: Instant,
+        leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
+    ) {
         let mut listed: BTreeMap<Owner, Seen> = BTreeMap::new();
-        for (owner, renewals) in leases {
+        for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;
             }
+            // A shorter term is ignored, because following it would take more scans.
+            let unchanged = self.config.of_holder(term).unchanged().max(self.config.unchanged());
             let seen = match self.seen.get(&owner) {
                 // Renewals only grow: a listing with fewer was overtaken by a newer one.
-                Some(&seen) if seen.renewals >= renewals => seen,
-                _ => Seen { renewals, since: now, reap_floor: Instant::ZERO },
+                Some(&seen) if seen.renewals >= renewals => {
+                    Seen { unchanged: unchanged.max(seen.unchanged), ..seen }
+                }
+                _ => Seen { renewals, since: now, unchanged, reap_floor: Instant::ZERO },
             };
             listed.insert(owner, seen);
             if listed.len() > LEASES_MAX {
                 listed.pop_last();
             }
         }
-        let (unchanged, again) = (self.config.unchanged(), self.config.period());
+        let again = self.config.period();
         for (owner, seen) in &mut listed {
-            if now >= seen.since + unchanged && now >= seen.reap_floor {
+            if now >= seen.since + seen.unchanged && now >= seen.reap_floor {
                 seen.reap_floor = now + again;
                 let renewals = seen.renewals;
                 self.effects.push_back(ObserverEffect::Reap { owner: owner.clone(), renewals });
@@ -279,10 +289,9 @@ impl Observer {
 
     /// When the first lease that this node follows will have expired, unless it is renewed.
     fn next_due(&self, is_watcher: bool) -> Instant {
-        let unchanged = self.config.unchanged();
         let is_followed = |owner: &Owner| is_watcher || !self.present.contains_key(&owner.node);
         let followed = self.seen.iter().filter(|(owner, _)| is_followed(owner));
-        let due = followed.map(|(_, seen)| (seen.since + unchanged).max(seen.reap_floor));
+        let due = followed.map(|(_, seen)| (seen.since + seen.unchanged).max(seen.reap_floor));
         due.min().unwrap_or(Instant::FAR_FUTURE)
     }
 

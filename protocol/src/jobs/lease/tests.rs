@@ -159,25 +159,45 @@ mod observer {
     }
 
     #[test]
+    fn waits_for_the_longer_of_the_two_terms() {
+        for (term_s, due_ms) in [(1, 15_015), (15, 15_015), (60, 60_060)] {
+            let term = Some(Duration::from_secs(term_s));
+            // The term of an older node is listed only once that node has reported.
+            for first in [term, None] {
+                let mut observer = observer();
+                observer.handle_leases(at(0), [(owner("a", 1), 7, first)]);
+                observer.handle_leases(at(due_ms - 1), [(owner("a", 1), 7, term)]);
+                assert_eq!(effects(&mut observer), []);
+                observer.handle_leases(at(due_ms), [(owner("a", 1), 7, term)]);
+                assert_eq!(effects(&mut observer), [reap("a", 7)]);
+            }
+        }
+    }
+
+    #[test]
     fn reaps_what_stood_still_for_the_whole_time_and_nothing_else() {
         let mut observer = observer();
-        observer.handle_leases(at(10), [(owner("dead", 1), 7), (owner("live", 1), 7)]);
-        observer.handle_leases(at(5_000), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
-        observer.handle_leases(at(15_024), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
+        observer.handle_leases(at(10), [(owner("dead", 1), 7, None), (owner("live", 1), 7, None)]);
+        observer
+            .handle_leases(at(5_000), [(owner("dead", 1), 7, None), (owner("live", 1), 8, None)]);
+        observer
+            .handle_leases(at(15_024), [(owner("dead", 1), 7, None), (owner("live", 1), 8, None)]);
         assert_eq!(effects(&mut observer), []);
-        observer.handle_leases(at(15_025), [(owner("dead", 1), 7), (owner("live", 1), 8)]);
+        observer
+            .handle_leases(at(15_025), [(owner("dead", 1), 7, None), (owner("live", 1), 8, None)]);
         assert_eq!(effects(&mut observer), [reap("dead", 7)]);
-        observer.handle_leases(at(15_900), [(owner("dead", 1), 7), (owner("live", 1), 9)]);
+        observer
+            .handle_leases(at(15_900), [(owner("dead", 1), 7, None), (owner("live", 1), 9, None)]);
         assert_eq!(effects(&mut observer), [], "the reaping is in flight");
         observer.handle_reaped(at(16_000), &owner("dead", 1), ReapOutcome::Reaped);
-        observer.handle_leases(at(30_900), [(owner("live", 1), 9)]);
+        observer.handle_leases(at(30_900), [(owner("live", 1), 9, None)]);
         assert_eq!(effects(&mut observer), []);
     }
 
     #[test]
     fn looks_when_a_lease_may_be_due_but_not_without_pause() {
         let mut observer = observer();
-        observer.handle_leases(at(10), [(owner("dead", 1), 7)]);
+        observer.handle_leases(at(10), [(owner("dead", 1), 7, None)]);
         let mut scans = Vec::new();
         while scans.last() < Some(&15_025) {
             let due = observer.poll_timeout().unwrap();
@@ -194,29 +214,29 @@ mod observer {
     #[test]
     fn a_renewal_an_absence_or_another_generation_starts_the_count_again() {
         let mut observer = observer();
-        observer.handle_leases(at(0), [(owner("a", 1), 7), (owner("b", 1), 7)]);
-        observer.handle_leases(at(8_000), [(owner("a", 1), 8)]);
-        observer.handle_leases(at(9_000), [(owner("a", 1), 8), (owner("b", 1), 7)]);
-        observer.handle_leases(at(16_000), [(owner("a", 1), 8), (owner("b", 1), 7)]);
-        observer.handle_leases(at(16_001), [(owner("a", 2), 0), (owner("b", 1), 7)]);
+        observer.handle_leases(at(0), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
+        observer.handle_leases(at(8_000), [(owner("a", 1), 8, None)]);
+        observer.handle_leases(at(9_000), [(owner("a", 1), 8, None), (owner("b", 1), 7, None)]);
+        observer.handle_leases(at(16_000), [(owner("a", 1), 8, None), (owner("b", 1), 7, None)]);
+        observer.handle_leases(at(16_001), [(owner("a", 2), 0, None), (owner("b", 1), 7, None)]);
         assert_eq!(effects(&mut observer), []);
-        observer.handle_leases(at(24_015), [(owner("a", 2), 0), (owner("b", 1), 7)]);
+        observer.handle_leases(at(24_015), [(owner("a", 2), 0, None), (owner("b", 1), 7, None)]);
         assert_eq!(effects(&mut observer), [reap("b", 7)]);
     }
 
     #[test]
     fn a_listing_that_was_overtaken_is_no_renewal() {
         let mut observer = observer();
-        observer.handle_leases(at(0), [(owner("a", 1), 8)]);
-        observer.handle_leases(at(10), [(owner("a", 1), 7)]);
-        observer.handle_leases(at(15_015), [(owner("a", 1), 8)]);
+        observer.handle_leases(at(0), [(owner("a", 1), 8, None)]);
+        observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
+        observer.handle_leases(at(15_015), [(owner("a", 1), 8, None)]);
         assert_eq!(effects(&mut observer), [reap("a", 8)]);
     }
 
     #[test]
     fn a_reaping_that_failed_is_tried_again_and_one_that_came_late_is_not() {
         let mut observer = observer();
-        let lease = [(owner("a", 1), 7)];
+        let lease = [(owner("a", 1), 7, None)];
         observer.handle_leases(at(0), lease.clone());
         observer.handle_leases(at(16_000), lease.clone());
         assert_eq!(effects(&mut observer), [reap("a", 7)]);
@@ -235,14 +255,14 @@ mod observer {
     #[test]
     fn gossip_makes_it_look_but_never_shortens_the_term() {
         let mut observer = observer();
-        observer.handle_leases(at(10), [(owner("a", 1), 7)]);
+        observer.handle_leases(at(10), [(owner("a", 1), 7, None)]);
         observer.handle_member(at(20), &NodeId::new("a").unwrap(), MemberState::Dead);
         let release = ObserverEffect::ReleaseUnstarted(owner("a", 1));
         assert_eq!(effects(&mut observer), [release], "it has just looked");
         assert_eq!(observer.poll_timeout(), Some(at(1_000)));
         observer.handle_timeout(at(1_000));
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
-        observer.handle_leases(at(1_010), [(owner("a", 1), 7)]);
+        observer.handle_leases(at(1_010), [(owner("a", 1), 7, None)]);
         assert_eq!(effects(&mut observer), [ObserverEffect::CheckProcess(owner("a", 1))]);
         observer.handle_member(at(3_000), &NodeId::new("b").unwrap(), MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan], "at once");
@@ -255,7 +275,7 @@ mod observer {
         let mut observer = third();
         assert_eq!(effects(&mut observer), []);
         observer.handle_member(at(20), &owner("a", 1).node, MemberState::Suspect);
-        observer.handle_leases(at(30), [(owner("a", 1), 7), (owner("b", 1), 7)]);
+        observer.handle_leases(at(30), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
         assert_eq!(effects(&mut observer), [ObserverEffect::CheckProcess(owner("a", 1))]);
         observer.handle_exited(at(31), &owner("a", 1));
         observer.handle_exited(at(32), &owner("a", 1));
@@ -268,7 +288,7 @@ mod observer {
         for node in ["a", "b"] {
             observer.handle_member(at(0), &owner(node, 1).node, MemberState::Alive);
         }
-        observer.handle_leases(at(10), [(owner("a", 1), 7), (owner("b", 1), 7)]);
+        observer.handle_leases(at(10), [(owner("a", 1), 7, None), (owner("b", 1), 7, None)]);
         observer
     }
 
@@ -298,14 +318,14 @@ mod observer {
         let mut observer = third();
         observer.handle_member(at(2_000), &owner("z", 1).node, MemberState::Dead);
         assert_eq!(effects(&mut observer), [ObserverEffect::Scan]);
-        observer.handle_leases(at(2_010), [(owner("a", 1), 7), (owner("z", 1), 7)]);
+        observer.handle_leases(at(2_010), [(owner("a", 1), 7, None), (owner("z", 1), 7, None)]);
         assert_eq!(observer.poll_timeout(), Some(at(17_025)));
     }
 
     #[test]
     fn it_never_reaps_itself_but_an_older_generation_of_its_own() {
         let mut observer = observer();
-        let mine = |generation| (owner("me", generation), 5);
+        let mine = |generation| (owner("me", generation), 5, None);
         observer.handle_leases(at(0), [mine(2), mine(3)]);
         observer.handle_leases(at(15_015), [mine(2), mine(3)]);
         let old = ObserverEffect::Reap { owner: owner("me", 2), renewals: 5 };
@@ -332,7 +352,7 @@ mod observer {
     #[test]
     fn the_leases_it_follows_are_bounded() {
         let mut observer = observer();
-        let lease = |i: usize| (owner(&format!("n{i:06}"), 1), 1);
+        let lease = |i: usize| (owner(&format!("n{i:06}"), 1), 1, None);
         let listing = || (0..LEASES_MAX + 100).rev().map(lease);
         observer.handle_leases(at(0), listing());
         observer.handle_leases(at(16_000), listing());
@@ -579,7 +599,7 @@ impl World {
                 self.post(Message::Listed(listed));
             }
             Message::Listed(listed) => {
-                let leases = listed.map(|renewals| (held, renewals));
+                let leases = listed.map(|renewals| (held, renewals, None));
                 self.observer.handle_leases(self.observer_now(), leases);
             }
             Message::Reap(renewals) => {

@@ -69,6 +69,7 @@ fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
         process: None,
         reaped: false,
         handlers: Default::default(),
+        term: None,
     };
     Applied { call: Call::Leases(Leases), leases: live.iter().map(lease).collect(), changes }
 }

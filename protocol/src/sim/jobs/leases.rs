@@ -50,6 +50,7 @@ impl Jobs {
                         process: None,
                         slots: u32::try_from(self.config.slots).unwrap_or(u32::MAX),
                         handlers: self.handlers.clone(),
+                        term: Some(self.config.lease.term()),
                     };
                     self.ask(Call::Register(register));
                 }

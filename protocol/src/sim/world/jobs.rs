@@ -281,7 +281,17 @@ impl World {
         let slots = u32::try_from(self.with_jobs().config.slots).unwrap_or(u32::MAX);
         let (gossip, over, process) = (None, None, None);
         let ended = true;
-        let register = Register { node, at_least, gossip, over, ended, process, slots, handlers };
+        let register = Register {
+            node,
+            at_least,
+            gossip,
+            over,
+            ended,
+            process,
+            slots,
+            handlers,
+            term: Some(self.with_jobs().config.lease.term()),
+        };
         let call = Call::Register(register);
         let now = self.store_time();
         let (answer, applied) = self.with_jobs_mut().store.apply(now, call, None, None);

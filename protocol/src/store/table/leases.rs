@@ -82,6 +82,7 @@ impl Apply<Register> for JobTable {
             gossip: m.gossip,
             process: m.process.clone(),
             handlers: m.handlers.digest(),
+            term: m.term,
         };
         self.nodes.insert(m.node.clone(), lease);
         self.departed.remove(&m.node);

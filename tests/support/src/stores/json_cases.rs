@@ -231,6 +231,7 @@ pub async fn assert_defaults(store: &StoreHandle, enqueue: impl AsyncFn(&str)) {
         process: None,
         slots: 2,
         handlers: handlers().with_defaults([(handler("digest"), defaults)].into()),
+        term: None,
     };
     store.call(register).await.unwrap();
     for (fields, queue, attempts) in

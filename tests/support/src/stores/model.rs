@@ -453,7 +453,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (select(vec!["a", "b", "c"]), 0_u64..3, some_set()).prop_map(
             |(name, at_least, handlers)| {
                 let (node, at_least) = (node(name), Generation(at_least));
-                Step::Register(Register { node, at_least, gossip: None, over: None, ended: at_least.0 > 0, process: None, slots: 2, handlers })
+                Step::Register(Register { node, at_least, gossip: None, over: None, ended: at_least.0 > 0, process: None, slots: 2, handlers, term: None })
             }
         ),
         1 => (some_set(), some_set()).prop_map(|(one, two)| {
@@ -693,7 +693,8 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
                 ended: true,
                 process,
                 slots: 2,
-                handlers
+                handlers,
+                term: None
             })
         }
         Step::Renew(m) => {

@@ -116,6 +116,7 @@ pub async fn register_for(store: &StoreHandle, name: &str, handlers: HandlerSet)
         process: None,
         slots: 2,
         handlers,
+        term: None,
     };
     Owner { node: node(name), generation: ask(store, register).await.unwrap().generation }
 }

@@ -185,6 +185,7 @@ impl World {
             gossip: None,
             process: None,
             handlers: Default::default(),
+            term: None,
         });
         Reading { holder, lease, generation: reader.owner.generation, unix_ms: self.now_ms }
     }

@@ -219,6 +219,7 @@ fn a_lease_that_stands_still_is_reaped_unless_the_store_says_that_it_has_ended()
             gossip,
             process,
             handlers: Default::default(),
+            term: None,
         }
     };
     let mut holder = holder();

@@ -258,6 +258,7 @@ pub(super) async fn a_claim_leaves_out_who_is_at_a_limit(t: Subject) {
         process: None,
         slots: 2,
         handlers: set(&["digest", "archive"]),
+        term: None,
     };
     let a = Owner { generation: ask(&t.store, both).await.unwrap().generation, ..a };
     let of = |n, tenant: &str, name: &str, priority| {
@@ -395,6 +396,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
                 process: None,
                 slots: 2,
                 handlers,
+                term: None,
             },
         )
         .await
@@ -429,7 +431,17 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
     let (node, gossip, over) = (node("b"), None, None);
     ask(
         &t.store,
-        Register { node, at_least, gossip, over, ended: true, process: None, slots: 2, handlers },
+        Register {
+            node,
+            at_least,
+            gossip,
+            over,
+            ended: true,
+            process: None,
+            slots: 2,
+            handlers,
+            term: None,
+        },
     )
     .await
     .unwrap();
@@ -470,7 +482,8 @@ pub(super) async fn what_nobody_runs_is_counted_and_sets_are_on_record(t: Subjec
     let (at_least, gossip, over) = (Generation(1), None, None);
     let (ended, process, slots) = (true, None, 2);
     let (node, handlers) = (node("w"), wide.clone());
-    let wider = Register { node, at_least, gossip, over, ended, process, slots, handlers };
+    let wider =
+        Register { node, at_least, gossip, over, ended, process, slots, handlers, term: None };
     ask(&t.store, wider).await.unwrap();
     assert_eq!(unserved(&[wide.digest()]).await, []);
     for (set, found) in [(wide.clone(), Some(wide)), (set(&["x"]), None)] {

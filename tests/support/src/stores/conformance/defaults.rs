@@ -19,6 +19,7 @@ async fn register_with(t: &Subject, name: &str, queue: &str, max_attempts: u32) 
         process: None,
         slots: 2,
         handlers: handlers().with_defaults([(handler("digest"), defaults)].into()),
+        term: None,
     };
     Owner { node: node(name), generation: ask(&t.store, register).await.unwrap().generation }
 }

@@ -81,6 +81,7 @@ pub(super) async fn a_third_crash_ends_the_job_that_was_running(t: Subject) {
             process: None,
             slots: 2,
             handlers: handlers(),
+            term: None,
         };
         let registered = ask(&t.store, register).await.unwrap();
         assert_eq!((registered.requeued, registered.dead), (vec![id(1)], vec![]));
@@ -120,6 +121,7 @@ pub(super) async fn buffered_jobs_are_never_charged(t: Subject) {
             process: None,
             slots: 2,
             handlers: handlers(),
+            term: None,
         };
         let registered = ask(&t.store, register).await.unwrap();
         assert_eq!(registered.requeued, [id(1)]);
@@ -138,6 +140,7 @@ pub(super) async fn each_registration_has_a_greater_generation(t: Subject) {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: Some(std::time::Duration::from_millis(61_500)),
     };
     for (at_least, generation) in [(0, 1), (0, 2), (2, 3), (90, 90), (90, 91), (5, 92)] {
         let registered = ask(&t.store, register(at_least)).await.unwrap();
@@ -152,6 +155,7 @@ pub(super) async fn each_registration_has_a_greater_generation(t: Subject) {
         gossip: Some("[::1]:7946".parse().unwrap()),
         process: None,
         handlers: handlers().digest(),
+        term: Some(std::time::Duration::from_millis(61_500)),
     };
     assert_eq!(ask(&t.store, LeaseOf { node: node("a") }).await, Ok(Some(lease)));
 }
@@ -170,6 +174,7 @@ pub(super) async fn registering_reaps_the_older_generation(t: Subject) {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     assert_eq!(
         ask(&t.store, register).await,
@@ -206,6 +211,7 @@ pub(super) async fn a_generation_that_cannot_be_stored_is_refused(t: Subject) {
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     let refused = ask(&t.store, register(Generation(u64::MAX))).await;
     assert!(matches!(refused, Err(StoreError::Unusable(_))), "{refused:?}");
@@ -226,6 +232,7 @@ pub(super) async fn leases_are_listed_until_they_end(t: Subject) {
         gossip: None,
         process: None,
         handlers: handlers().digest(),
+        term: None,
     };
     assert_eq!(ask(&t.store, Leases).await, Ok(vec![row(&a, 0, false), row(&b, 2, false)]));
     assert_eq!(ask(&t.store, LeaseOf { node: c.node.clone() }).await, Ok(Some(row(&c, 0, true))));
@@ -281,6 +288,7 @@ pub(super) async fn of_two_processes_started_at_once_one_is_told_of_the_other(t:
         process: None,
         slots: 2,
         handlers: handlers(),
+        term: None,
     };
     assert_eq!(ask(&t.store, register(0)).await.unwrap().generation, Generation(1));
     let taken = Err(StoreError::Taken(node("a"), Generation(1)));

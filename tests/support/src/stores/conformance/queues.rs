@@ -59,6 +59,7 @@ pub(super) async fn jobs_that_became_due_elsewhere_hold_up_no_others(t: Subject)
         process: None,
         slots: 2,
         handlers: set(&["archive", "digest"]),
+        term: None,
     };
     ask(&t.store, register).await.unwrap();
     let a = owner("a", 1);

@@ -27,6 +27,7 @@ async fn register_in(t: &Subject, name: &str, served: &[&str]) -> (Owner, Handle
         process: None,
         slots: 2,
         handlers: handlers.clone(),
+        term: None,
     };
     let generation = ask(&t.store, register).await.unwrap().generation;
     (Owner { node: node(name), generation }, handlers)

@@ -146,6 +146,8 @@ ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigi
 
 -- The last generation that a process of version 4 or later has registered.
 ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;
+-- The lease term of that generation.
+ALTER TABLE meshwork.nodes ADD COLUMN term_ms bigint;
 
 -- The `seq` of the step that has received a signal. Null if that happened before this migration.
 ALTER TABLE meshwork.mail ADD COLUMN read_by bigint;
