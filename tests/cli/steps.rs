@@ -32,8 +32,15 @@ async fn a_jobs_record_lists_its_steps() {
     mesh.shutdown(Duration::from_secs(5)).await;
 
     let text = tell(temp.path(), &["jobs", &job.to_string()]);
-    let steps: Vec<_> = text.lines().filter_map(|line| line.split("Z attempt 1 ").nth(1)).collect();
-    assert_eq!(steps, [r#"charge: {"cents":7}"#, "none: slept", "wait: sleeping, wakes in 3d"]);
+    let steps: Vec<_> = text.lines().filter_map(|line| line.split("─ ").nth(1)).collect();
+    assert_eq!(
+        steps,
+        [
+            r#"step charge: succeeded, {"cents":7}"#,
+            "sleep none: ended",
+            "sleep wait: waiting, wakes in 3d"
+        ]
+    );
     let record = lines(&tell(temp.path(), &["jobs", &job.to_string(), "--json"])).remove(0);
     let [charge, none] = [0, 1].map(|nth| &record["steps"][nth]);
     let (at_ms, result) = (charge["at_ms"].as_u64().expect("a time"), json!({"cents": 7}));

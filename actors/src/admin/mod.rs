@@ -15,6 +15,7 @@ mod retries;
 mod rewinds;
 mod search;
 mod singletons;
+mod traces;
 
 use actix::Recipient;
 
@@ -25,6 +26,7 @@ pub use self::reads::{Inspection, Listed};
 pub use self::retries::{Retried, Retry};
 pub use self::rewinds::RewindError;
 pub use self::search::Pages;
+pub use self::traces::Standing;
 use crate::jobs::messages::CancelJobs;
 use crate::store::messages::StoreHandle;
 

@@ -26,6 +26,7 @@ pub mod polls;
 mod setbacks;
 #[cfg(test)]
 mod tests;
+pub mod trace;
 pub mod undecodable;
 
 pub use self::branches::{Branches, Next, Sight};

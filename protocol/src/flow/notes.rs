@@ -17,7 +17,8 @@ const PREFIX: &str = "\u{1}notes ";
 /// What a batch costs apart from its text, which bounds the number of batches.
 const BATCH_BYTES: usize = 256;
 
-const UNFINISHED: &str = "the step began, but neither its result nor its compensation is stored";
+pub(super) const UNFINISHED: &str =
+    "the step began, but neither its result nor its compensation is stored";
 
 pub(super) fn is_notes(step: &StepRecord) -> bool {
     step.name.starts_with(PREFIX)
@@ -241,11 +242,27 @@ pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
 /// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
 /// runs again with the steps inside it.
 pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
-    let (position, step) = positioned(steps).into_iter().find(|(_, step)| *step.name == *name)?;
-    // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
-    let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
-    let inner = History::of(steps).enclosures.get(name).copied().unwrap_or(usize::MAX);
-    Some(steps.get(inner.min(position + usize::from(is_unfinished)))?.name.clone())
+    let found = placed(steps).into_iter().find(|it| *it.step.name == *name)?;
+    Some(steps.get(found.rewinds_from)?.name.clone())
+}
+
+/// A [listed] step, with positions among the stored ones.
+pub(super) struct Placed {
+    pub(super) step: StepRecord,
+    pub(super) position: usize,
+    /// The position of its [`rewind_point`], which may be beyond the last step.
+    pub(super) rewinds_from: usize,
+}
+
+pub(super) fn placed(steps: &[StepRecord]) -> Vec<Placed> {
+    let enclosures = History::of(steps).enclosures;
+    let place = |(position, step): (usize, StepRecord)| {
+        // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
+        let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
+        let inner = enclosures.get(&step.name).copied().unwrap_or(usize::MAX);
+        Placed { step, position, rewinds_from: inner.min(position + usize::from(is_unfinished)) }
+    };
+    positioned(steps).into_iter().map(place).collect()
 }
 
 fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord)> {

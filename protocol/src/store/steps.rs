@@ -70,6 +70,11 @@ impl SaveStep {
         self.tie != Tie::Undo && !self.jobs.is_empty() && !self.jobs.iter().any(is_serial)
     }
 
+    /// Returns `true` if the step registers a compensation.
+    pub fn has_undo(&self) -> bool {
+        self.tie == Tie::Undo && !self.jobs.is_empty()
+    }
+
     /// Returns the node that claims children if it has a lease.
     pub fn claimant(&self) -> Option<&Owner> {
         self.owner.as_ref().filter(|_| self.may_claim())

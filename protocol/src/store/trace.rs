@@ -29,6 +29,8 @@ pub struct StepTimes {
     pub answered_ms: Option<u64>,
     /// The deadline of a sleep or an open wait.
     pub wake_ms: Option<u64>,
+    /// Whether the step has registered a compensation, whose entry is dropped if the flow succeeds.
+    pub has_undo: bool,
 }
 
 /// Reads the first [`TRACED_MAIL_MAX`](super::limits::TRACED_MAIL_MAX) entries of a job's mailbox, with the

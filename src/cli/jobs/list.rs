@@ -10,7 +10,7 @@ use meshwork_protocol::store::limits::LIST_MAX;
 
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::JobsArgs;
-use crate::cli::jobs::show;
+use crate::cli::jobs::{show, tree};
 use crate::cli::output;
 use crate::cli::text::print;
 
@@ -35,12 +35,14 @@ async fn one(admin: Admin<'_>, job: JobId, json: bool) -> Fallible<ExitCode> {
     let outcome = row.filter(|row| row.state == summary.state).and_then(|row| row.recorded);
     let after =
         admin.prerequisites(summary.id, if json { usize::MAX } else { AWAITED_SHOWN }).await?;
+    let standing = admin.standing(&found).await?;
     let text = if json {
         let described = admin.describe(Describe::Jobs(vec![summary.id])).await?.pop();
         let status = described.map(|job| job.status);
-        format!("{}\n", show::record_json(&found, status, outcome.as_ref(), &after))
+        format!("{}\n", show::record_json(&found, &standing, status, outcome.as_ref(), &after))
     } else {
-        show::record(&found, outcome.as_ref(), &after)
+        let tree = tree::read(admin, summary, &standing.trace).await?;
+        show::record(&found, &standing, &tree, outcome.as_ref(), &after)
     };
     print(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)

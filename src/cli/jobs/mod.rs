@@ -26,3 +26,4 @@ pub(crate) mod show;
 pub(crate) mod signal;
 pub(crate) mod singletons;
 mod spec;
+mod tree;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use meshwork::AttemptRecord;
 use meshwork::{JobId, JobState, QueueName, Recorded, TraceContext};
-use meshwork_actors::admin::{Inspection, Listed};
+use meshwork_actors::admin::{Inspection, Listed, Standing};
+use meshwork_protocol::flow::trace::Trace;
 use meshwork_protocol::options::OPTIONS;
-use meshwork_protocol::store::limits::LISTED_MAIL_MAX;
-use meshwork_protocol::store::mailbox::{MailRecord, Source};
 use meshwork_protocol::store::waits::Wait;
-use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary, StepRecord};
+use meshwork_protocol::store::{AttemptError, JobDetails, JobStatus, JobSummary};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -34,6 +33,10 @@ struct RecordLine<'a> {
     /// What it waits for, or has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<AwaitedLine>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parent: Option<JobId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace: Option<&'a Trace>,
 }
 
 #[derive(Serialize)]
@@ -44,12 +47,21 @@ struct AwaitedLine {
 
 pub(super) fn record_json(
     job: &Inspection,
+    standing: &Standing,
     status: Option<JobStatus>,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
     let after = after.iter().map(|&(id, state)| AwaitedLine { id, state }).collect();
-    to_json(&RecordLine { job, status, outcome: recorded.map(outcome), after })
+    let trace = (!standing.trace.bars.is_empty()).then_some(&standing.trace);
+    to_json(&RecordLine {
+        job,
+        status,
+        outcome: recorded.map(outcome),
+        after,
+        parent: standing.parent,
+        trace,
+    })
 }
 
 /// How a job has ended, which its state alone does not always tell.
@@ -150,7 +162,9 @@ fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) ->
 
 /// All of a job, a line each; then the first jobs that it waits for, or has.
 pub(super) fn record(
-    Inspection { job, halted, waits_for, steps, mailbox, started_attempts, .. }: &Inspection,
+    Inspection { job, halted, waits_for, started_attempts, .. }: &Inspection,
+    standing: &Standing,
+    tree: &str,
     recorded: Option<&Recorded>,
     after: &[(JobId, JobState)],
 ) -> String {
@@ -175,7 +189,11 @@ pub(super) fn record(
     let is_due = summary.due_in == Some(Duration::ZERO) && waits_for.is_empty();
     let waits: Vec<String> = waits_for.iter().map(|wait| clean(&wait.to_string())).collect();
     let remedy = "fix the cause, then resume it with `meshwork retry`; cancelling compensates it";
+    let stop = standing.trace.stop.as_ref().map(|stop| {
+        format!("{} the step `{}`", if stop.is_after { "after" } else { "at" }, clean(&stop.step))
+    });
     let optional = [
+        ("parent", standing.parent.map(|id| id.to_string())),
         ("run", (job.run > 1 || job.version.is_some()).then(|| job.run.to_string())),
         ("version", job.version.map(|n| n.to_string())),
         ("tick", job.tick_ms.map(time)),
@@ -193,6 +211,7 @@ pub(super) fn record(
         ("arguments", Some(clean(&job.arguments))),
         ("result", job.result.as_deref().map(clean)),
         ("error", summary.error.as_deref().map(clean)),
+        ("stopped", stop),
         ("remedy", halted.then(|| remedy.into())),
     ];
     rows.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
@@ -208,16 +227,7 @@ pub(super) fn record(
     for (id, state) in after {
         text.push_str(&format!("  {id} {state}\n"));
     }
-    if !steps.is_empty() {
-        text.push_str("\nsteps (long results are truncated)\n");
-    }
-    text.extend(steps.iter().map(step));
-    if !mailbox.is_empty() {
-        text.push_str(&format!(
-            "\nsignals, children and compensations (at most {LISTED_MAIL_MAX})\n"
-        ));
-    }
-    text.extend(mailbox.iter().map(mail));
+    text.push_str(tree);
     if !started_attempts.is_empty() {
         text.push_str("\nmost recent starts\n");
     }
@@ -257,31 +267,8 @@ fn attempt(it: &AttemptRecord) -> String {
     text
 }
 
-fn step(step: &StepRecord) -> String {
-    let content = match step.wakes_in {
-        left if !step.awaits.is_empty() => {
-            let sources: Vec<_> =
-                step.awaits.iter().map(|it| Source(clean(it)).to_string()).collect();
-            let timeout = left.map(|left| format!(", times out in {}", short(left)));
-            format!("began to wait for {}{}", sources.join(" or "), timeout.unwrap_or_default())
-        }
-        Some(Duration::ZERO) => "slept".into(),
-        Some(left) => format!("sleeping, wakes in {}", short(left)),
-        None => match &step.error {
-            Some(error) => format!("no result: {}", clean(error)),
-            None => step.result.as_deref().map(in_a_line).unwrap_or_default(),
-        },
-    };
-    format!("  {} attempt {} {}: {content}\n", time(step.at_ms), step.attempt, clean(&step.name))
-}
-
-fn mail(entry: &MailRecord) -> String {
-    let (source, id) = (clean(&entry.source.0), clean(&entry.id));
-    format!("  {} {source} ({id}): {}\n", time(entry.at_ms), entry.status())
-}
-
 /// A text without what a terminal would take for a command.
-fn clean(text: &str) -> String {
+pub(super) fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' { ' ' } else { c }).collect()
 }
 
@@ -312,7 +299,7 @@ pub(super) fn age(now_ms: u64, then_ms: u64) -> String {
 }
 
 /// A length of time in its largest unit.
-fn short(time: Duration) -> String {
+pub(super) fn short(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0..120 => format!("{seconds}s"),

@@ -1,12 +1,14 @@
-//! The route that shows one job with its options, history and relations.
+//! The routes that show one job with its options, history and relations, and the children of a flow.
 
 use std::time::Duration;
 
-use meshwork_actors::admin::{Admin, Inspection};
+use meshwork_actors::admin::{Admin, Inspection, Standing};
 use meshwork_protocol::classify;
+use meshwork_protocol::flow::trace::{BarStatus, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::attempts::AttemptRecord;
+use meshwork_protocol::store::limits::CHILDREN_MAX;
 use meshwork_protocol::store::mailbox::MailRecord;
 use meshwork_protocol::store::waits::{Wait, awaits_event};
 use meshwork_protocol::store::{
@@ -49,12 +51,17 @@ struct Body<'a> {
     tick_ms: Option<u64>,
     timeline: Vec<Event<'a>>,
     actions: Vec<Value>,
+    retry_refusal: Option<&'a str>,
+    parent: Option<Value>,
+    trace: &'a Trace,
 }
 
 /// What the store knows of a job.
 struct Stored {
     job: FoundJob,
     detail: Inspection,
+    standing: Standing,
+    parent: Option<FoundJob>,
     prerequisites: Vec<FoundJob>,
     dependants: Vec<FoundJob>,
     has_cancelled_dependants: bool,
@@ -66,7 +73,9 @@ struct Stored {
 classify! { Stored:
     public(has_cancelled_dependants, is_demo),
     detail => nested(),
+    standing => nested(),
     redacted => report(),
+    parent => nested(),
     job => nested(),
     prerequisites => nested(),
     dependants => nested(),
@@ -76,12 +85,17 @@ impl Stored {
     async fn read(admin: Admin<'_>, id: JobId, is_demo: bool) -> Result<Self, Refusal> {
         let detail = admin.inspect(id, RELATED_MAX).await?.ok_or_else(|| not_found(id))?;
         let (of, max) = (detail.job.summary.id, RELATED_MAX + 1);
-        let (mut job, prerequisites, dependants, cancelled) = tokio::try_join!(
+        let (mut job, prerequisites, dependants, cancelled, standing) = tokio::try_join!(
             admin.describe(Describe::Jobs(vec![of])),
             admin.describe(Describe::Prerequisites { of, max }),
             admin.describe(Describe::Dependants { of, max }),
             admin.cancelled_because_of(std::slice::from_ref(&of), 1),
+            admin.standing(&detail),
         )?;
+        let parent = match standing.parent {
+            Some(parent) => admin.describe(Describe::Jobs(vec![parent])).await?.pop(),
+            None => None,
+        };
         let mut job = job.pop().ok_or_else(|| not_found(id))?;
         // Lists may shorten the error.
         job.error = detail.job.summary.error.clone().or(job.error);
@@ -89,6 +103,8 @@ impl Stored {
         Ok(Self {
             job,
             detail,
+            standing,
+            parent,
             prerequisites,
             dependants,
             has_cancelled_dependants,
@@ -106,11 +122,35 @@ pub(super) async fn read(call: Call) -> Reply {
     ok(stored.view(body))
 }
 
+pub(super) async fn children(call: Call) -> Reply {
+    let (id, query) = (call.job()?, &call.query);
+    let (step, status) = (query.text::<String>("step")?, query.text::<String>("status")?);
+    let only = status.map(|_| query.choice("status", &BarStatus::OF_JOBS)).transpose()?;
+    let offset = query.number("offset", 0..=CHILDREN_MAX)?.unwrap_or(0);
+    let page = call
+        .page
+        .look_up(async move |admin| {
+            let job = admin
+                .describe(Describe::Jobs(vec![id]))
+                .await?
+                .pop()
+                .ok_or_else(|| not_found(id))?;
+            Ok(admin.children(job.id, step.as_deref(), only, offset).await?)
+        })
+        .await?;
+    ok(call.page.redact(page))
+}
+
 fn body(stored: &Stored) -> Body<'_> {
-    let Stored { job, detail, prerequisites, dependants, .. } = stored;
+    let Stored { job, detail, standing, prerequisites, dependants, .. } = stored;
     let Inspection { job: record, waits_for, steps, mailbox, started_attempts, .. } = detail;
     let is_offered = |action: &BulkAction| match action {
         BulkAction::Delete if stored.is_demo => false,
+        BulkAction::Delete if job.status.is_final() => {
+            dependants.iter().all(|it| it.status.is_final())
+        }
+        BulkAction::Retry if standing.retry_refusal.is_some() => false,
+        BulkAction::Cancel if standing.is_cancelled => false,
         BulkAction::RunNow if awaits_event(waits_for, steps) => false,
         _ => job.allows(*action),
     };
@@ -133,7 +173,7 @@ fn body(stored: &Stored) -> Body<'_> {
         errors: &record.errors,
         started_attempts,
         steps,
-        mailbox: mailbox.iter().map(mail).collect(),
+        mailbox: mailbox.iter().map(|entry| mail(entry, &standing.trace)).collect(),
         waits_for: waits_for.iter().map(wait).collect(),
         prerequisites: related(prerequisites),
         more_prerequisites: prerequisites.len() > RELATED_MAX,
@@ -141,8 +181,11 @@ fn body(stored: &Stored) -> Body<'_> {
         more_dependants: dependants.len() > RELATED_MAX,
         replaced_by: record.replaced_by,
         tick_ms: record.tick_ms,
-        timeline: timeline::of(job, &record.errors, steps),
+        timeline: timeline::of(job, &record.errors, steps, &standing.trace.bars),
         actions,
+        retry_refusal: standing.retry_refusal.as_deref(),
+        parent: related(stored.parent.as_slice()).pop(),
+        trace: &standing.trace,
     }
 }
 
@@ -163,9 +206,14 @@ fn options(JobDetails { options, origin, .. }: &JobDetails) -> Value {
     all
 }
 
-fn mail(entry: &MailRecord) -> Value {
+fn mail(entry: &MailRecord, trace: &Trace) -> Value {
     let mut object = json!(entry);
     object["status"] = entry.status().into();
+    if entry.source.signal_name().is_none()
+        && let Some(state) = trace.child_states.get(&entry.id)
+    {
+        object["state"] = json!(state);
+    }
     object
 }
 

@@ -68,6 +68,7 @@ const ROUTES: &[Route] = routes! {
     DELETE "/jobs/{id}" => changes::delete,
     GET "/jobs/{id}/outcome" [&["wait_s"]] => outcome::read,
     GET "/jobs/{id}/events" => flows::events,
+    GET "/jobs/{id}/children" [&["step", "status", "offset"]] => detail::children,
     POST "/jobs/{id}/retry" => changes::retry,
     POST "/jobs/{id}/retry-dependants" => changes::retry_dependants,
     POST "/jobs/{id}/rewind" body BODY_BYTES_MAX => changes::rewind,

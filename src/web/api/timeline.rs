@@ -1,5 +1,8 @@
 //! Arranges what the store has recorded about a job in order of time.
 
+use std::collections::BTreeMap;
+
+use meshwork_protocol::flow::trace::{Bar, BarKind, BarStatus};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::store::{AttemptError, FoundJob, JobStatus, StepRecord};
 use serde::Serialize;
@@ -17,13 +20,20 @@ pub(super) fn of<'a>(
     job: &'a FoundJob,
     errors: &'a [AttemptError],
     steps: &'a [StepRecord],
+    bars: &'a [Bar],
 ) -> Vec<Event<'a>> {
-    let steps = steps.iter().filter(|step| step.error.is_none()).map(|step| Event {
-        at_ms: step.at_ms,
-        event: if step.wakes_in.is_some() || !step.awaits.is_empty() { "sleep" } else { "step" },
-        node: None,
-        attempt: Some(step.attempt),
-        text: Some(&step.name),
+    let attempts: BTreeMap<&str, u32> =
+        steps.iter().map(|step| (&*step.name, step.attempt)).collect();
+    let steps = bars.iter().filter_map(|bar| {
+        let (event, at_ms) = match (bar.kind, bar.status) {
+            (BarKind::Step, BarStatus::Succeeded)
+            | (BarKind::Wait, BarStatus::Ended | BarStatus::TimedOut) => ("step", bar.end_ms?),
+            (BarKind::Child | BarKind::Children | BarKind::Deadline, _) => ("step", bar.start_ms),
+            (BarKind::Sleep | BarKind::Wait, _) => ("sleep", bar.start_ms),
+            _ => return None,
+        };
+        let attempt = attempts.get(&*bar.name).copied();
+        Some(Event { at_ms, event, node: None, attempt, text: Some(&*bar.name) })
     });
     let failures = errors.iter().map(|failure| Event {
         at_ms: failure.at_ms,

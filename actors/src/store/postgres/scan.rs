@@ -218,20 +218,20 @@ const QUEUED: &str = scan!(
         )"
     )
 );
-/// Steps from one pair of a handler and a tenant to the next. A pair without the key yields its last job,
-/// which does not match but carries the place.
+/// Steps from one pair of a handler and a tenant to the next. A pair without the key yields its first job,
+/// which does not match but carries the place. The tenant of that place has both names.
 const KEYED: &str = scan!(
     "s.seq",
-    "s.unique_of",
+    "0",
     "0",
     by_state!(
         "(
             WITH RECURSIVE pairs AS (
-                SELECT $4 AS unique_of, $6 COLLATE \"C\" AS tenant, NULL::uuid AS id
+                SELECT split_part($6, ' ', 1) COLLATE \"C\" AS unique_of, split_part($6, ' ', 2) COLLATE \"C\" AS tenant, NULL::uuid AS id
                 UNION ALL SELECT n.* FROM pairs p CROSS JOIN LATERAL (
                     SELECT k.unique_of, k.tenant, k.id FROM meshwork.job_states k
-                    WHERE k.unique_key IS NOT NULL AND k.state IN ({UNFINISHED}) AND (k.unique_of, k.tenant) < (p.unique_of, p.tenant)
-                    ORDER BY k.unique_of DESC, k.tenant DESC LIMIT 1
+                    WHERE k.unique_key IS NOT NULL AND k.state IN ({UNFINISHED}) AND (k.unique_of, k.tenant) > (p.unique_of, p.tenant)
+                    ORDER BY k.unique_of, k.tenant LIMIT 1
                 ) n
             )
             SELECT s.* FROM pairs p CROSS JOIN LATERAL (
@@ -351,7 +351,11 @@ fn query(scan: &Scan) -> Step<'static> {
 fn place(source: Source, row: &Row) -> Result<Place, RowError> {
     let lane: i32 = row.try_get(3)?;
     let Some(seq) = row.try_get(2)? else { return Ok(Place::start_of_lane(source, lane - 1)) };
-    let (rank, due_ms, tenant) = (row.try_get(4)?, row.try_get(5)?, row.try_get(8)?);
+    let (rank, due_ms) = (row.try_get(4)?, row.try_get(5)?);
+    let mut tenant: String = row.try_get(8)?;
+    if source == Source::Keyed {
+        tenant = format!("{} {tenant}", row.try_get::<_, &str>(7)?);
+    }
     Ok(Place { source, lane, rank, tenant, due_ms, seq })
 }
 

@@ -49,7 +49,7 @@ impl Solo {
         let (flow, token, name) = (uuid(&it.claim.job), number(it.claim.token.0), &*it.name);
         Some(match (&it.value, &it.jobs[..]) {
             (StepValue::Result(json), []) => {
-                step!(STEP, epoch, lock_ms, flow, token, name, &**json)
+                step!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated))
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
                 let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));

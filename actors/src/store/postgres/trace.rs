@@ -14,7 +14,7 @@ use super::rows::{RowError, millis, unsigned, uuid};
 use super::step::{Step, step};
 
 const TIMES: &str = "
-    SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms)
+    SELECT t.name, t.ran_ms, t.answered_ms, meshwork.after(c.unix_ms, t.wake_ms - c.steady_ms), t.has_undo IS TRUE
     FROM meshwork.clock() c CROSS JOIN meshwork.steps t WHERE t.job = $1";
 
 /// A signal can have duplicates, which count once.
@@ -44,7 +44,12 @@ impl Read for ReadStepTimes {
             let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
             Ok((
                 row.try_get::<_, &str>(0)?.into(),
-                StepTimes { ran_ms, answered_ms, wake_ms: optional(row, 3)? },
+                StepTimes {
+                    ran_ms,
+                    answered_ms,
+                    wake_ms: optional(row, 3)?,
+                    has_undo: row.try_get(4)?,
+                },
             ))
         };
         rows.iter().map(times).collect()

@@ -24,7 +24,8 @@ const KEEP_SIGNALS: &str = "
     UPDATE meshwork_mail INDEXED BY meshwork_mailboxes SET kept_by = ?3, payload = coalesce(payload, ?5)
     WHERE job = ?1 AND source GLOB 'signal *' AND (kept_by = ?2 OR seq = ?4)";
 const SAVE: &str = "
-    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token, ran_ms) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)";
+    INSERT INTO meshwork_steps (job, name, attempt, at_ms, wake_ms, result, token, ran_ms, has_undo)
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)";
 const POLL: &str = "
     UPDATE meshwork_steps SET awaits = iif(result IS NULL, ?3, NULL), token = iif(result IS NULL, ?4, token),
         is_quiet = result IS NULL AND (is_quiet OR token <> ?4)
@@ -78,6 +79,7 @@ impl Operation for SaveStep {
                 result,
                 number(self.claim.token.0),
                 self.ran_ms.map(number),
+                self.has_undo(),
             );
             tx.connection.prepare_cached(SAVE)?.execute(step)?;
         }

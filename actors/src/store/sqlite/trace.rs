@@ -14,7 +14,7 @@ use super::operation::{Operation, Precedence, Reply};
 use super::reads::state;
 
 const TIMES: &str = "
-    SELECT name, ran_ms, answered_ms, wake_ms FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
+    SELECT name, ran_ms, answered_ms, wake_ms, has_undo IS 1 FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
 const TIES: &str = sql!("
     SELECT m.source, m.id, m.at_ms, m.ready_ms, m.is_read, m.is_attached AND m.ready_ms IS NULL, s.state,
         iif(s.seq IS NULL AND m.source GLOB 'children *', substr(m.payload, 1, 3), NULL),
@@ -40,7 +40,12 @@ impl Operation for ReadStepTimes {
             let (ran_ms, answered_ms) = (optional(row, 1)?, optional(row, 2)?);
             Ok((
                 row.get::<_, Arc<str>>(0)?,
-                StepTimes { ran_ms, answered_ms, wake_ms: wall_ms(tx, row, 3)? },
+                StepTimes {
+                    ran_ms,
+                    answered_ms,
+                    wake_ms: wall_ms(tx, row, 3)?,
+                    has_undo: row.get(4)?,
+                },
             ))
         })?;
         times.collect::<rusqlite::Result<_>>().map(Ok)

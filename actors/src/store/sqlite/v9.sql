@@ -8,9 +8,10 @@ ALTER TABLE job_states ADD COLUMN version INTEGER;
 -- Set if an ancestor was compensated or has discarded the job, which can then never be retried.
 ALTER TABLE job_states ADD COLUMN undone INTEGER;
 
--- For operators: how long a step's work ran, and the wall-clock time at which a wait was answered.
+-- For operators: how long a step's work ran, when a wait was answered, and whether a step registered a compensation.
 ALTER TABLE meshwork_steps ADD COLUMN ran_ms INTEGER;
 ALTER TABLE meshwork_steps ADD COLUMN answered_ms INTEGER;
+ALTER TABLE meshwork_steps ADD COLUMN has_undo INTEGER;
 -- The seq of the entry whose signal a wait has received.
 ALTER TABLE meshwork_steps ADD COLUMN received INTEGER;
 -- The name of the step that has deleted the wait which received this signal. The entry then has its payload again.

@@ -138,7 +138,7 @@ impl SearchCursor {
     }
 
     fn decode(text: &str) -> Option<Self> {
-        let mut buffer = [0; 256];
+        let mut buffer = [0; 320];
         let text = str::from_utf8(Base64UrlUnpadded::decode(text, &mut buffer).ok()?).ok()?;
         let fields: Vec<&str> = text.splitn(9, ' ').collect();
         let [newest, at_ms, accepted_ms, source, lane, rank, due_ms, seq, tenant] = fields[..]
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn the_longest_cursor_survives_as_text_and_other_text_is_refused() {
-        let tenant = "é".repeat(NAME_BYTES_MAX / 2);
+        let tenant = "é".repeat(NAME_BYTES_MAX + 1);
         let place = Place { tenant, rank: i32::MIN, ..Place::start(Source::Queued) };
         let cursor = SearchCursor { horizon: Horizon::NONE, place };
         assert_eq!(cursor.to_string().parse(), Ok(cursor));

@@ -16,6 +16,7 @@ pub(super) struct StoredStep {
     pub(super) at_ms: u64,
     pub(super) ran_ms: Option<u64>,
     pub(super) answered_ms: Option<u64>,
+    pub(super) has_undo: bool,
     pub(super) result: Option<Arc<str>>,
     /// The deadline of a sleep or an open wait.
     pub(super) wakes: Option<DueTime>,

@@ -60,6 +60,7 @@ impl Row {
             at_ms: now.unix_ms,
             ran_ms: m.ran_ms,
             answered_ms: None,
+            has_undo: m.has_undo(),
             result: m.value.result().map(Into::into),
             wakes: m.value.sleep_ms().map(|ms| now.after(ms)),
             awaits: Vec::new(),

@@ -22,7 +22,12 @@ impl Apply<ReadStepTimes> for JobTable {
             let wake_ms = step.wakes.map(|due| now.wall_ms(due));
             (
                 step.name.clone(),
-                StepTimes { ran_ms: step.ran_ms, answered_ms: step.answered_ms, wake_ms },
+                StepTimes {
+                    ran_ms: step.ran_ms,
+                    answered_ms: step.answered_ms,
+                    has_undo: step.has_undo,
+                    wake_ms,
+                },
             )
         };
         Ok(self.rows[seq].steps.iter().map(times).collect())

@@ -109,8 +109,8 @@ BEGIN
             followed := tied.followed;
         END IF;
         IF it.awaits IS NULL THEN
-            INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result, ran_ms)
-            VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), flow.attempts, it.name, it.result, it.ran_ms);
+            INSERT INTO meshwork.steps (job, token, at_ms, wake_ms, attempt, name, result, ran_ms, has_undo)
+            VALUES (it.job, it.token, me.unix_ms, meshwork.after(me.steady_ms, it.sleep_ms), flow.attempts, it.name, it.result, it.ran_ms, it.tie = 'undo');
         END IF;
     END IF;
     saved := CASE WHEN flow.cancelled AND it.stops THEN '"last"' WHEN it.awaits IS NULL THEN coalesce(saved, '"stored"')

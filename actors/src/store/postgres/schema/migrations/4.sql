@@ -141,8 +141,8 @@ ALTER TABLE meshwork.job_states
 
 -- Whether an open wait is quiet, as `protocol/src/store/resume.rs` defines it.
 ALTER TABLE meshwork.steps ADD COLUMN is_quiet boolean;
--- For operators: how long a step's work ran, and the wall-clock time at which a wait was answered.
-ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigint;
+-- For operators: how long a step's work ran, when a wait was answered, and whether a step registered a compensation.
+ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigint, ADD COLUMN has_undo boolean;
 
 -- The last generation that a process of version 4 or later has registered.
 ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;

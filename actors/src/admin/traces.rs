@@ -1,0 +1,83 @@
+//! Reads the trace of a flow, and the pages of its children.
+
+use meshwork_protocol::classify;
+use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, Family, Recording, Trace};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::store::kin::ReadKin;
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
+use meshwork_protocol::store::{CheckReplay, Describe, StoreResult};
+
+use super::Admin;
+use super::reads::Inspection;
+
+/// A job's trace, its parent, and the obstacles to changing it.
+#[derive(Debug)]
+pub struct Standing {
+    /// The job's steps, signals, children and compensations.
+    pub trace: Trace,
+    /// The flow that has started the job.
+    pub parent: Option<JobId>,
+    /// Whether the job has been cancelled, although it may still be running.
+    pub is_cancelled: bool,
+    /// Why a dead or cancelled job cannot be retried.
+    pub retry_refusal: Option<String>,
+}
+
+classify! { Standing: public(parent, is_cancelled, retry_refusal), trace => nested() }
+
+impl Admin<'_> {
+    /// Reads the standing of a job that has been [inspected](Self::inspect).
+    pub async fn standing(self, found: &Inspection) -> StoreResult<Standing> {
+        let (summary, job) = (&found.job.summary, found.job.summary.id);
+        let kin = self.store.call(ReadKin { job }).await?;
+        let mut retry_refusal = None;
+        if matches!(summary.state, JobState::Dead | JobState::Cancelled) {
+            let refusal = self.store.call(CheckReplay { jobs: vec![job] }).await?.pop();
+            retry_refusal = refusal.map(|(_, refusal)| refusal.to_string());
+        }
+        let mut trace = Trace::default();
+        if !found.steps.is_empty() || !found.mailbox.is_empty() {
+            // The steps come first, so that each has its times and its entries.
+            let steps = self.flow(job).await?.steps;
+            let times = self.store.call(ReadStepTimes { job }).await?;
+            let ties = self.store.call(ReadTies { job }).await?;
+            let recording = Recording {
+                job: summary,
+                steps: &steps,
+                times: &times,
+                ties: &ties,
+                errors: &found.job.errors,
+                attempts: &found.started_attempts,
+                is_retry_refused: retry_refusal.is_some() || found.job.replaced_by.is_some(),
+            };
+            trace = recording.trace();
+            self.complete_bars(&mut trace.bars).await?;
+        }
+        Ok(Standing { trace, parent: kin.parent, is_cancelled: kin.is_cancelled, retry_refusal })
+    }
+
+    /// Reads a [page](Family::page) of a flow's children.
+    pub async fn children(
+        self,
+        job: JobId,
+        step: Option<&str>,
+        only: Option<BarStatus>,
+        offset: usize,
+    ) -> StoreResult<ChildPage> {
+        let steps = self.flow(job).await?.steps;
+        let ties = self.store.call(ReadTies { job }).await?;
+        let mut page = Family::new(&ties, &steps).page(step, only, offset);
+        self.complete_bars(&mut page.bars).await?;
+        Ok(page)
+    }
+
+    async fn complete_bars(self, bars: &mut [Bar]) -> StoreResult<()> {
+        let ids: Vec<JobId> = bars.iter().filter_map(|bar| bar.job).collect();
+        if !ids.is_empty() {
+            let jobs = self.describe(Describe::Jobs(ids)).await?;
+            Family::complete(bars, &jobs);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! The parts of a trace, and their redaction.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use crate::classify;
+use crate::id::{HandlerName, JobId};
+use crate::job::{JobState, Recorded};
+use crate::redaction::{Part, Redact, Redactor};
+use crate::store::mailbox::Arrival;
+
+/// The current run of a flow. A job without steps and signals has no bars.
+#[derive(Debug, Default, Serialize)]
+pub struct Trace {
+    /// The bars, in the order in which they were stored.
+    pub bars: Vec<Bar>,
+    /// Where a halted, retrying or dead flow has stopped.
+    pub stop: Option<StopPoint>,
+    /// The flow's own compensations that a cancellation would run.
+    pub compensations: usize,
+    /// The unfinished children that a cancellation would cancel.
+    pub attached_children: usize,
+    /// Whether the mailbox has more entries than the trace covers.
+    pub cut_short: bool,
+    /// The state of each child, by its id.
+    #[serde(skip)]
+    pub child_states: BTreeMap<String, JobState>,
+}
+
+classify! { Trace:
+    public(stop, compensations, attached_children, cut_short, child_states),
+    bars => nested(),
+}
+
+/// The step at which a flow has stopped.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct StopPoint {
+    /// The name of the step.
+    pub step: Arc<str>,
+    /// Whether this is only the last stored step, and the failure came after it.
+    pub is_after: bool,
+}
+
+/// Some of the children of one step.
+#[derive(Debug, Serialize)]
+pub struct ChildPage {
+    /// One bar for each child.
+    pub bars: Vec<Bar>,
+    /// The number of children on all pages.
+    pub total: usize,
+    /// The offset of the next page, if there is one.
+    pub next: Option<usize>,
+}
+
+classify! { ChildPage: public(total, next), bars => nested() }
+
+/// What a bar stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "described in docs/operating/flows.md")]
+pub enum BarKind {
+    Step,
+    Sleep,
+    Wait,
+    Signal,
+    Child,
+    Children,
+    Compensation,
+    Deadline,
+    Attempt,
+}
+
+/// The outcome of a bar. Children are listed in this order, so that problems come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "described in docs/operating/flows.md")]
+pub enum BarStatus {
+    Halted,
+    Dead,
+    Retrying,
+    Cancelled,
+    Running,
+    Waiting,
+    Succeeded,
+    Failed,
+    Unfinished,
+    Ended,
+    TimedOut,
+    Abandoned,
+    Received,
+    Unread,
+    Undelivered,
+    Registered,
+    NotNeeded,
+    Deleted,
+}
+
+impl BarStatus {
+    /// The statuses of children.
+    pub const OF_JOBS: [Self; 8] = [
+        Self::Halted,
+        Self::Dead,
+        Self::Retrying,
+        Self::Cancelled,
+        Self::Running,
+        Self::Waiting,
+        Self::Succeeded,
+        Self::Deleted,
+    ];
+
+    pub(super) fn of_job(state: Option<JobState>, is_halted: bool) -> Self {
+        match state {
+            _ if is_halted => Self::Halted,
+            Some(JobState::Scheduled | JobState::Queued | JobState::Claimed) => Self::Waiting,
+            Some(JobState::Running) => Self::Running,
+            Some(JobState::Succeeded) => Self::Succeeded,
+            Some(JobState::Failed) => Self::Retrying,
+            Some(JobState::Dead) => Self::Dead,
+            Some(JobState::Cancelled) => Self::Cancelled,
+            None => Self::Deleted,
+        }
+    }
+}
+
+/// One part of a flow. Its times are milliseconds since the Unix epoch.
+#[derive(Debug, Serialize)]
+pub struct Bar {
+    /// What the bar stands for.
+    pub kind: BarKind,
+    /// The name of the step or signal, or the number of an attempt or of a child among its siblings.
+    pub name: Arc<str>,
+    /// The outcome. Several children have the first of their statuses.
+    pub status: BarStatus,
+    /// The events of a wait, the handler of a job, or the node of an attempt.
+    pub subject: Option<String>,
+    /// The start. It equals the end if the bar is a moment, or its duration is unknown.
+    pub start_ms: u64,
+    /// The end, unless the bar is in progress.
+    pub end_ms: Option<u64>,
+    /// When a sleep ends, a wait times out or the deadline passes.
+    pub due_ms: Option<u64>,
+    /// The child or compensation, while it is in the store.
+    pub job: Option<JobId>,
+    /// The number of children with each status.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub counts: BTreeMap<BarStatus, usize>,
+    /// What a rewind to this step would do, if the flow allows one.
+    pub rewind: Option<Rewinding>,
+    /// The result of a step or a child, or the payload that a wait has received.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<Shown>,
+    /// The error of a step, an attempt or a job.
+    pub error: Option<String>,
+}
+
+classify! { Bar:
+    public(kind, name, status, subject, start_ms, end_ms, due_ms, job, counts, rewind),
+    value => nested(),
+    error => error(),
+}
+
+impl Bar {
+    pub(super) fn moment(kind: BarKind, name: &str, status: BarStatus, at_ms: u64) -> Self {
+        Self {
+            kind,
+            name: name.into(),
+            status,
+            subject: None,
+            start_ms: at_ms,
+            end_ms: Some(at_ms),
+            due_ms: None,
+            job: None,
+            counts: BTreeMap::new(),
+            rewind: None,
+            value: None,
+            error: None,
+        }
+    }
+}
+
+/// The consequences of a rewind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Rewinding {
+    /// The steps that are discarded.
+    pub steps: usize,
+    /// The unfinished children that are cancelled.
+    pub children: usize,
+}
+
+/// A user's value, with the handler that it came from.
+#[derive(Debug)]
+pub enum Shown {
+    /// The result of a step.
+    Result(HandlerName, Arc<str>),
+    /// The answer of a wait for a signal. Redaction rules get the whole answer, as they do among the steps.
+    Payload(HandlerName, Arc<str>),
+    /// The outcome of a child, whose handler is unknown once it has been deleted.
+    Outcome(Option<HandlerName>, Recorded),
+}
+
+impl Shown {
+    /// Returns the value as JSON text, without its envelope.
+    pub fn json(&self) -> &str {
+        match self {
+            Self::Result(_, json) | Self::Outcome(_, Recorded::Succeeded(json)) => json,
+            Self::Payload(_, answer) => Arrival::payload(answer).unwrap_or(answer),
+            Self::Outcome(..) => "null",
+        }
+    }
+}
+
+impl Serialize for Shown {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        serde_json::from_str::<&RawValue>(self.json()).ok().serialize(to)
+    }
+}
+
+impl Redact for Shown {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        match self {
+            Self::Result(owner, json) | Self::Payload(owner, json) => {
+                redactor.json(json, owner.as_str(), Part::Step);
+            }
+            Self::Outcome(owner, outcome) => {
+                redactor.outcome(outcome, owner.as_ref().map(HandlerName::as_str));
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The bars of a flow's children and compensations.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use super::bars::{Bar, BarKind, BarStatus, ChildPage, Shown};
+use crate::id::JobId;
+use crate::job::Recorded;
+use crate::store::limits::TRACED_CHILDREN_MAX;
+use crate::store::mailbox::{Arrival, Source, Tie, read_outcome};
+use crate::store::trace::Tied;
+use crate::store::{FoundJob, StepRecord};
+
+/// The entries of a mailbox by their source, with the outcomes that waits have received.
+///
+/// Its bars know only what the mailbox does, until [`Family::complete`] adds their jobs.
+#[derive(Debug)]
+pub struct Family<'a> {
+    entries: BTreeMap<&'a Source, Vec<&'a Tied>>,
+    outcomes: BTreeMap<Source, Vec<&'a RawValue>>,
+}
+
+fn status(child: &Tied) -> BarStatus {
+    BarStatus::of_job(child.state, child.is_halted)
+}
+
+/// Reads the result of a step as the answer of a wait.
+pub(super) fn arrival(step: &StepRecord) -> Option<Arrival<'_>> {
+    serde_json::from_str(step.result.as_deref().filter(|it| it.starts_with(r#"{"source":"#))?).ok()
+}
+
+impl<'a> Family<'a> {
+    /// Groups the mailbox of the flow that has `steps`.
+    pub fn new(ties: &'a [Tied], steps: &'a [StepRecord]) -> Self {
+        let mut entries = BTreeMap::<&Source, Vec<&Tied>>::new();
+        for tied in ties {
+            entries.entry(&tied.source).or_default().push(tied);
+        }
+        let outcomes = steps.iter().filter_map(arrival).map(|it| (it.source, it.values)).collect();
+        Self { entries, outcomes }
+    }
+
+    pub(super) fn of(&self, source: &Source) -> &[&'a Tied] {
+        self.entries.get(source).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub(super) fn children(&self, step: &str) -> &[&'a Tied] {
+        self.of(&Source::of_step(step, Tie::Attached))
+    }
+
+    /// Returns the bar of a step that has started children.
+    pub(super) fn summary(&self, step: &StepRecord) -> Option<Bar> {
+        let (children, result) = (self.children(&step.name), step.result.as_deref()?);
+        let is_of_none =
+            result == r#"{"children":0}"# || result.starts_with(r#"{"children":0,"run":"#);
+        match children {
+            [] if !is_of_none => return None,
+            [child] => return Some(self.child(&step.name, 0, child)),
+            _ => {}
+        }
+        let mut bar = Bar::moment(BarKind::Children, &step.name, BarStatus::Succeeded, step.at_ms);
+        for child in children {
+            *bar.counts.entry(status(child)).or_default() += 1;
+            bar.status = bar.status.min(status(child));
+            bar.end_ms = bar.end_ms.zip(child.ready_ms).map(|(last, end)| last.max(end));
+        }
+        Some(bar)
+    }
+
+    fn child(&self, name: &str, nth: usize, child: &Tied) -> Bar {
+        let mut bar = Bar::moment(BarKind::Child, name, status(child), child.at_ms);
+        (bar.end_ms, bar.job) = (child.ready_ms, child.id.parse().ok());
+        let outcome = self.outcomes.get(&child.source).and_then(|all| all.get(nth));
+        match outcome.and_then(|json| read_outcome(json.get()).ok()) {
+            Some(result @ Recorded::Succeeded(_)) => bar.value = Some(Shown::Outcome(None, result)),
+            Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
+                // The child may have been retried since.
+                bar.error = (bar.status == BarStatus::Dead).then_some(error);
+            }
+            _ => {}
+        }
+        bar
+    }
+
+    /// Returns a page of the children of `step`, or else of all steps, with problems first.
+    pub fn page(&self, step: Option<&str>, only: Option<BarStatus>, offset: usize) -> ChildPage {
+        let mut children: Vec<(usize, &Tied)> = Vec::new();
+        for (source, entries) in &self.entries {
+            let name = source.0.strip_prefix("children ");
+            if name.is_some() && (step.is_none() || step == name) {
+                children.extend(entries.iter().copied().enumerate());
+            }
+        }
+        children.retain(|(_, child)| only.is_none_or(|only| only == status(child)));
+        children.sort_by_key(|(_, child)| status(child));
+        let page = children.iter().skip(offset).take(TRACED_CHILDREN_MAX);
+        let (total, end) = (children.len(), offset.saturating_add(TRACED_CHILDREN_MAX));
+        ChildPage {
+            bars: page
+                .map(|&(nth, child)| self.child(&format!("#{}", nth + 1), nth, child))
+                .collect(),
+            total,
+            next: (end < total).then_some(end),
+        }
+    }
+
+    /// Adds to `bars` what the store still has of their jobs.
+    pub fn complete(bars: &mut [Bar], jobs: &[FoundJob]) {
+        let jobs: BTreeMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
+        for bar in bars {
+            let Some(job) = bar.job.take().and_then(|id| jobs.get(&id)) else { continue };
+            (bar.job, bar.subject) = (Some(job.id), Some(job.handler.to_string()));
+            (bar.status, bar.end_ms) =
+                (BarStatus::of_job(Some(job.state), job.halted), job.finished_ms);
+            bar.error.clone_from(&job.error);
+            if let Some(Shown::Outcome(owner, _)) = &mut bar.value {
+                *owner = Some(job.handler.clone());
+            }
+        }
+    }
+}

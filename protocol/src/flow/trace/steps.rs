@@ -1,0 +1,223 @@
+//! Turns the steps, the mailbox and the attempts of a flow into its trace.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bars::{Bar, BarKind, BarStatus, Rewinding, Shown, StopPoint, Trace};
+use super::family::{Family, arrival};
+use crate::flow::journal::DEADLINE_STEP;
+use crate::flow::notes::{Placed, UNFINISHED, placed};
+use crate::job::JobState;
+use crate::store::attempts::AttemptRecord;
+use crate::store::limits::TRACED_MAIL_MAX;
+use crate::store::mailbox::{Source, Tie};
+use crate::store::trace::{StepTimes, Tied};
+use crate::store::{AttemptError, JobSummary, StepRecord};
+
+/// What the store has recorded of a flow.
+#[derive(Debug)]
+pub struct Recording<'a> {
+    /// The flow's job.
+    pub job: &'a JobSummary,
+    /// The stored steps, with the batches of notes.
+    pub steps: &'a [StepRecord],
+    /// Their times.
+    pub times: &'a BTreeMap<Arc<str>, StepTimes>,
+    /// The mailbox.
+    pub ties: &'a [Tied],
+    /// The last unsuccessful attempts.
+    pub errors: &'a [AttemptError],
+    /// The starts of the last attempts.
+    pub attempts: &'a [AttemptRecord],
+    /// Whether the store would refuse to retry the job.
+    pub is_retry_refused: bool,
+}
+
+impl Recording<'_> {
+    /// Returns the trace, whose bars have yet to be [completed](Family::complete).
+    pub fn trace(&self) -> Trace {
+        let (family, steps) = (Family::new(self.ties, self.steps), placed(self.steps));
+        let rewinds = self.rewinds(&steps, &family);
+        let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
+        for Placed { step, rewinds_from, .. } in &steps {
+            // Steps keep their order even if the clock was set back.
+            at_ms = step.at_ms.max(at_ms);
+            let (mut bar, registration) = self.step(step, &family);
+            // A rewind goes to the first use of a name.
+            if names.insert(&step.name) {
+                bar.rewind = rewinds.get(*rewinds_from).copied().flatten();
+            }
+            bars.extend([bar].into_iter().chain(registration).map(|bar| (at_ms, bar)));
+        }
+        bars.extend(self.ties.iter().filter_map(|it| Some((it.at_ms, self.signal(it)?))));
+        bars.extend(self.errors.iter().map(|it| (it.at_ms, self.attempt(it))));
+        bars.sort_by_key(|(at_ms, _)| *at_ms);
+        let compensations = self.ties.iter().rev().filter_map(compensation);
+        let is_registered = |it: &&Tied| it.source.0.starts_with("undo ") && it.ready_ms.is_none();
+        Trace {
+            bars: bars.into_iter().map(|(_, bar)| bar).chain(compensations).collect(),
+            stop: self.stop(&steps),
+            compensations: self.ties.iter().filter(is_registered).count(),
+            attached_children: self.ties.iter().filter(|it| it.is_attached).count(),
+            cut_short: self.ties.len() >= TRACED_MAIL_MAX,
+            child_states: self
+                .ties
+                .iter()
+                .filter_map(|it| Some((it.id.clone(), it.state?)))
+                .collect(),
+        }
+    }
+
+    /// Returns the bar of a step, and that of a compensation which it has registered after its work.
+    fn step(&self, step: &StepRecord, family: &Family<'_>) -> (Bar, Option<Bar>) {
+        let times = self.times.get(&step.name).copied().unwrap_or_default();
+        let Some(result) = &step.result else { return (self.without_result(step, times), None) };
+        if let Some(bar) = family.summary(step).or_else(|| self.answer(step, times, family)) {
+            return (bar, None);
+        }
+        let moment = |kind, status| Bar::moment(kind, &step.name, status, step.at_ms);
+        if *step.name == *DEADLINE_STEP {
+            let bar = moment(BarKind::Deadline, BarStatus::Registered);
+            return (Bar { due_ms: result.parse().ok(), ..bar }, None);
+        }
+        let has_undo =
+            times.has_undo || !family.of(&Source::of_step(&step.name, Tie::Undo)).is_empty();
+        let is_dropped = self.job.state == JobState::Succeeded;
+        let status = if is_dropped { BarStatus::NotNeeded } else { BarStatus::Registered };
+        let registration = moment(BarKind::Compensation, status);
+        if has_undo && times.ran_ms.is_none() && &**result == "null" {
+            return (registration, None);
+        }
+        let work = Bar {
+            start_ms: step.at_ms.saturating_sub(times.ran_ms.unwrap_or(0)),
+            value: Some(Shown::Result(self.job.handler.clone(), result.clone())),
+            ..moment(BarKind::Step, BarStatus::Succeeded)
+        };
+        (work, has_undo.then_some(registration))
+    }
+
+    /// Returns the bar of a failed or unfinished step, a sleep or an open wait.
+    fn without_result(&self, step: &StepRecord, times: StepTimes) -> Bar {
+        let moment = |kind, status| Bar::moment(kind, &step.name, status, step.at_ms);
+        match step.error.as_deref() {
+            Some(UNFINISHED) if self.job.state == JobState::Running => {
+                return Bar { end_ms: None, ..moment(BarKind::Step, BarStatus::Running) };
+            }
+            Some(error) => {
+                let status =
+                    if error == UNFINISHED { BarStatus::Unfinished } else { BarStatus::Failed };
+                return Bar { error: Some(error.into()), ..moment(BarKind::Step, status) };
+            }
+            None => {}
+        }
+        let is_sleep = step.awaits.is_empty();
+        let mut bar =
+            moment(if is_sleep { BarKind::Sleep } else { BarKind::Wait }, BarStatus::Waiting);
+        let events: Vec<_> = step.awaits.iter().map(|it| Source(it.clone()).to_string()).collect();
+        bar.subject = (!is_sleep).then(|| events.join(" or "));
+        let has_slept = is_sleep
+            && step.wakes_in == Some(Duration::ZERO)
+            && (self.job.state == JobState::Succeeded
+                || self.job.finished_ms.is_none_or(|end| times.wake_ms <= Some(end)));
+        if has_slept {
+            let end_ms = times.wake_ms.unwrap_or(0).min(self.job.finished_ms.unwrap_or(u64::MAX));
+            (bar.status, bar.end_ms) = (BarStatus::Ended, Some(end_ms.max(step.at_ms)));
+        } else if self.job.finished_ms.is_some() {
+            (bar.status, bar.end_ms) = (BarStatus::Abandoned, self.job.finished_ms);
+        } else {
+            (bar.end_ms, bar.due_ms) = (None, times.wake_ms);
+        }
+        bar
+    }
+
+    /// Returns the bar of a wait that has ended, if `step` is one.
+    fn answer(&self, step: &StepRecord, times: StepTimes, family: &Family<'_>) -> Option<Bar> {
+        let mut bar = Bar::moment(BarKind::Wait, &step.name, BarStatus::TimedOut, step.at_ms);
+        let Some(source) = arrival(step).map(|it| it.source) else {
+            return Some(Bar { end_ms: Some(times.answered_ms?), ..bar });
+        };
+        // The answers of earlier schema versions have no time of their own.
+        let (arrivals, is_signal) = (family.of(&source), source.signal_name().is_some());
+        let later = arrivals.iter().filter_map(|it| it.ready_ms).filter(|ms| *ms >= step.at_ms);
+        let arrived_ms = if is_signal { later.min() } else { later.max() };
+        if arrivals.is_empty() && times.answered_ms.is_none() {
+            return None;
+        }
+        bar.end_ms = times.answered_ms.or(arrived_ms).or(bar.end_ms);
+        (bar.status, bar.subject) = (BarStatus::Ended, Some(source.to_string()));
+        if is_signal {
+            bar.value = Some(Shown::Payload(self.job.handler.clone(), step.result.clone()?));
+        }
+        Some(bar)
+    }
+
+    fn signal(&self, entry: &Tied) -> Option<Bar> {
+        let status = match (entry.is_read, self.job.state.is_final()) {
+            (true, _) => BarStatus::Received,
+            (false, true) => BarStatus::Undelivered,
+            (false, false) => BarStatus::Unread,
+        };
+        Some(Bar::moment(BarKind::Signal, entry.source.signal_name()?, status, entry.at_ms))
+    }
+
+    fn attempt(&self, failure: &AttemptError) -> Bar {
+        let AttemptError { at_ms, attempt, node, error } = failure;
+        let started = self.attempts.iter().find(|it| it.ended_ms == Some(*at_ms));
+        Bar {
+            start_ms: started.and_then(|it| it.started_ms).unwrap_or(*at_ms),
+            subject: Some(node.to_string()),
+            error: Some(error.clone()),
+            ..Bar::moment(BarKind::Attempt, &format!("#{attempt}"), BarStatus::Failed, *at_ms)
+        }
+    }
+
+    /// Returns what a rewind from each stored position would do, unless the store is known to refuse it.
+    fn rewinds(&self, steps: &[Placed], family: &Family<'_>) -> Vec<Option<Rewinding>> {
+        let mut rewinds = vec![None; self.steps.len()];
+        if self.is_retry_refused
+            || matches!(self.job.state, JobState::Running | JobState::Succeeded)
+        {
+            return rewinds;
+        }
+        let (mut sum, mut later) = (Rewinding::default(), steps.iter().rev().peekable());
+        for (position, stored) in self.steps.iter().enumerate().rev() {
+            let children = family.children(&stored.name);
+            if children.iter().any(|it| it.is_attached && it.state == Some(JobState::Running)) {
+                break;
+            }
+            sum.children += children.iter().filter(|it| it.is_attached).count();
+            while later.next_if(|it| it.position >= position).is_some() {
+                sum.steps += 1;
+            }
+            rewinds[position] = Some(sum);
+        }
+        rewinds
+    }
+
+    /// Finds the step that the job's error names, or that has not finished, or else the last one.
+    fn stop(&self, steps: &[Placed]) -> Option<StopPoint> {
+        let has_stopped = matches!(self.job.state, JobState::Failed | JobState::Dead);
+        let error = self.job.error.as_deref().filter(|_| has_stopped)?;
+        let newest_first = || steps.iter().rev().map(|it| &it.step);
+        let is_named = |step: &&StepRecord| {
+            ["step", "wait"]
+                .iter()
+                .any(|kind| error.contains(&format!("the {kind} `{}`", step.name)))
+        };
+        let is_unfinished = |step: &&StepRecord| step.error.as_deref() == Some(UNFINISHED);
+        let culprit = newest_first().find(is_named).or_else(|| newest_first().find(is_unfinished));
+        let step = culprit.or_else(|| newest_first().next())?;
+        Some(StopPoint {
+            step: step.name.clone(),
+            is_after: culprit.is_none() && step.awaits.is_empty(),
+        })
+    }
+}
+
+/// Returns the bar of a compensation that has been enqueued, if `entry` is one.
+fn compensation(entry: &Tied) -> Option<Bar> {
+    let name = entry.source.0.strip_prefix("undo ")?;
+    let bar = Bar::moment(BarKind::Compensation, name, BarStatus::Deleted, entry.ready_ms?);
+    Some(Bar { job: entry.id.parse().ok(), ..bar })
+}
