@@ -1,4 +1,4 @@
-//! Claims, runs and finishes the jobs of a `TestMesh`, on a handler thread of its node.
+//! Claims, runs and finishes the jobs of a `TestMesh`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::durable::stage::Stage;
 use meshwork_actors::jobs::attempt::attempted;
-use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
 use meshwork_protocol::fair::AtLimit;
@@ -19,13 +18,12 @@ use meshwork_protocol::store::{
 };
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
-use tracing::Dispatch;
-use tracing::instrument::WithSubscriber;
 
 use crate::handler::steps::store::UnderTest;
 use crate::node::{Mesh, Runners};
 use crate::testing::actors;
 use crate::testing::context::attempt;
+use crate::testing::runtime::sleep_in_real_time;
 
 /// Attempts of one drain: a job that enqueues itself would never let it end.
 const DRAIN_ATTEMPTS_MAX: usize = 100_000;
@@ -45,29 +43,6 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Runs `work` where a real node runs its handlers, so that the kind of the test's runtime makes no
-    /// difference. It is dropped if the caller is, and its panic is passed on.
-    pub(super) async fn on_handler_thread(
-        self: &Arc<Self>,
-        work: impl for<'a> FnOnce(&'a Self) -> LocalBoxFuture<'a, Ends> + Send + 'static,
-    ) -> Ends {
-        let (mut sender, receiver) = oneshot::channel::<Result<Ends, String>>();
-        // A test may have set a subscriber for its own thread only.
-        let (driver, subscriber) = (self.clone(), Dispatch::default());
-        self.runners.arbiter.spawn_fn(move || {
-            actix_rt::spawn(async move {
-                let ends = tokio::select! {
-                    biased;
-                    () = sender.closed() => return,
-                    ends = Guarded::new(work(&driver).with_subscriber(subscriber)) => ends,
-                };
-                _ = sender.send(ends);
-            });
-        });
-        let ends = receiver.await.expect("the TestMesh's node has stopped; its log has the reason");
-        ends.unwrap_or_else(|text| panic!("{text}"))
-    }
-
     pub(super) fn advance(&self, by: Duration) {
         let by = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         self.now_ms.update(Ordering::SeqCst, Ordering::SeqCst, |now| now.saturating_add(by));
@@ -94,7 +69,7 @@ impl Driver {
                 if let Ok(job) = calls.try_recv() {
                     self.answer(job, &none, &mut ends).await;
                 } else if !self.run_next(&none, &mut ends).await {
-                    actix_rt::time::sleep(POLL_EVERY).await;
+                    sleep_in_real_time(POLL_EVERY).await;
                 }
             }
             ends

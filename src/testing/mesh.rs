@@ -27,6 +27,7 @@ use crate::node::{Config, Mesh, MeshBuilder, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::ContextBuilder;
 use crate::testing::driver::Driver;
+use crate::testing::runtime::like_a_node;
 use crate::wiring::placement::Placement;
 
 /// A node for tests, with manual job execution and a simulated clock.
@@ -34,8 +35,9 @@ use crate::wiring::placement::Placement;
 /// Jobs run only during [`drain`](Self::drain) and [`run_until`](Self::run_until), and the store's clock
 /// moves only when you call [`advance`](Self::advance). A `TestMesh` shuts down when it is dropped.
 ///
-/// It works under `#[actix::test]` and every kind of `#[tokio::test]`. As on a real node, handlers run on a
-/// single-threaded runtime of the node, so pausing tokio's clock in the test does not affect them.
+/// It works under `#[actix::test]` and every kind of `#[tokio::test]`. Handlers run on the test's task,
+/// so a paused tokio clock skips their sleeps. As on a real node, `spawn_local` works and `block_in_place`
+/// panics. Local tasks outlive a drain only if the test has an actix `System` or a `LocalSet`.
 ///
 /// It uses the handlers, job options and shared data of the builder, but differs from a real node in
 /// these ways:
@@ -72,7 +74,7 @@ use crate::wiring::placement::Placement;
 /// # Ok(()) }
 /// ```
 pub struct TestMesh {
-    driver: Arc<Driver>,
+    driver: Driver,
 }
 
 /// An unfinished job, as returned by [`TestMesh::enqueued`].
@@ -152,7 +154,7 @@ impl TestMesh {
             term: None,
         };
         let owner = Owner { node, generation: mesh.store().call(register).await?.generation };
-        Ok(Self { driver: Arc::new(Driver { mesh, runners, owner, now_ms }) })
+        Ok(Self { driver: Driver { mesh, runners, owner, now_ms } })
     }
 
     /// Returns the node, to pass to the code under test.
@@ -192,7 +194,7 @@ impl TestMesh {
         self.driver.advance(by);
     }
 
-    /// Runs due jobs one at a time, until no job is due.
+    /// Runs due jobs one at a time on the current task, until no job is due.
     ///
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
@@ -204,7 +206,7 @@ impl TestMesh {
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.
     pub async fn drain(&self) -> Drained {
         let mut drained = Drained::default();
-        for end in self.driver.on_handler_thread(Driver::drain).await {
+        for end in like_a_node(self.driver.drain()).await {
             drained.add(end);
         }
         drained
@@ -241,7 +243,7 @@ impl TestMesh {
             drop(running);
             output
         };
-        tokio::join!(run, self.driver.on_handler_thread(move |it| it.serve(calls, ended))).0
+        tokio::join!(run, like_a_node(self.driver.serve(calls, ended))).0
     }
 
     /// Returns the unfinished jobs of type `J`, in the order in which they were enqueued.

@@ -11,6 +11,7 @@ mod context;
 mod driver;
 mod links;
 mod mesh;
+mod runtime;
 
 pub use context::{ContextBuilder, context, run, run_blocking};
 pub use links::{Link, LinkTable};

@@ -101,13 +101,32 @@ fn a_test_mesh_agrees_with_a_real_node_under_every_runtime() {
             let test = TestMesh::start(node()).await.unwrap();
             assert_eq!(test.run_until(call_all(test.mesh())).await, expected, "{kind}");
             test.mesh().enqueue_all([(); 3].map(|()| Enqueue::new(&Act::CallJob))).await.unwrap();
-            let drained = tokio::spawn(async move { test.drain().await }).await.unwrap();
+            let drained = test.drain().await;
             assert_eq!(drained.succeeded, 6, "{kind}");
 
             let mesh = node().start_on_own_thread().await.unwrap();
             assert_eq!(call_all(&mesh).await, expected, "{kind}");
             mesh.shutdown(LIMIT).await;
         });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_test_skips_sleeps_and_keeps_timeouts() {
+    for (sleep, succeeded) in [(Some(HOUR), 1), (Some(3 * HOUR), 0), (None, 0)] {
+        let handler = move |_: Plain, cx: JobContext| async move {
+            cx.step("before", async { Ok(0) }).await?;
+            match sleep {
+                Some(sleep) => tokio::time::sleep(sleep).await,
+                None => pending().await,
+            }
+            cx.step("after", async { Ok(0) }).await
+        };
+        let node = Mesh::builder("a").job_with(handler, JobOptions::new().timeout(2 * HOUR));
+        let test = TestMesh::start(node).await.unwrap();
+        test.mesh().enqueue(Enqueue::new(&Plain)).await.unwrap();
+        let drained = test.drain().await;
+        assert_eq!((drained.succeeded, drained.retried.len()), (succeeded, 1 - succeeded));
     }
 }
 

@@ -246,6 +246,11 @@ async fn cancelled_for(mut cancelled: watch::Receiver<bool>, grace: Duration) {
     actix_rt::time::sleep(grace).await;
 }
 
+tokio::task_local! {
+    /// Replaces the timer of attempts in a test that has paused tokio's clock.
+    pub static TEST_TIMER: fn(Duration) -> LocalBoxFuture<'static, ()>;
+}
+
 /// The end of an attempt that may take so long; what `run` fails with is a panic's text.
 pub async fn timed(
     limit: Option<Duration>,
@@ -253,6 +258,11 @@ pub async fn timed(
 ) -> AttemptEnd {
     let end = match limit {
         None => run.await,
+        Some(limit) if let Ok(timer) = TEST_TIMER.try_with(|timer| *timer) => tokio::select! {
+            biased;
+            () = timer(limit) => return AttemptEnd::TimedOut { limit, after: None },
+            end = Box::pin(run) => end,
+        },
         Some(limit) => match actix_rt::time::timeout(limit, run).await {
             Ok(end) => end,
             Err(_) => return AttemptEnd::TimedOut { limit, after: None },

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use actix_rt::ArbiterHandle;
 use meshwork_actors::admin::Admin;
 use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::stage::Codecs;
@@ -108,8 +107,6 @@ impl Default for Program {
 
 /// What it takes to run attempts beside a node, as tests do.
 pub(crate) struct Runners {
-    /// One of the arbiters of handlers.
-    pub(crate) arbiter: ArbiterHandle,
     pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
     pub(crate) extensions: Extensions,
@@ -359,7 +356,6 @@ pub(crate) async fn start_actors(
         Some(Passes::new(client?, passes.submitter.clone()?, workers))
     });
     let runners = Runners {
-        arbiter: arbiters.tenants[0].clone(),
         host: HostConfig { here: all.clone(), sharing: Sharing::default(), ..host },
         host_store: wired.host_store.clone(),
         codecs,

@@ -1,0 +1,75 @@
+//! Makes the task of a test behave like a node's handler thread, whatever its runtime.
+//!
+//! Handlers stay on that task, so they share its paused clock and its thread-local and task-local values.
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use actix_rt::System;
+use actix_rt::time::{Instant, sleep_until};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use meshwork_actors::jobs::attempt::TEST_TIMER;
+use tokio::sync::oneshot;
+use tokio::task::LocalSet;
+
+/// The real time without a wake-up after which an attempt counts as stuck under a paused clock.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// Runs `work` so that `spawn_local` works, `block_in_place` panics, and a paused clock causes no false timeouts.
+pub(super) async fn like_a_node<T>(mut work: LocalBoxFuture<'_, T>) -> T {
+    if is_paused() {
+        work = TEST_TIMER.scope(time_limit, work).boxed_local();
+    }
+    if System::is_registered() {
+        return work.await;
+    }
+    let mut local = LocalSet::new();
+    let output = local.run_until(work).await;
+    if (&mut local).now_or_never().is_none() {
+        // Unfinished tasks go on in the test's own `LocalSet`. Only a panic shows that it has none.
+        drop(catch_unwind(AssertUnwindSafe(|| actix_rt::spawn(local))));
+    }
+    output
+}
+
+fn is_paused() -> bool {
+    let before = Instant::now();
+    std::thread::sleep(Duration::from_micros(1));
+    before == Instant::now()
+}
+
+/// Completes once a paused clock has passed `limit`.
+///
+/// That clock jumps to the next timer whenever the handler awaits another thread, such as the store's. So
+/// this sets no timer until the attempt is stuck, and relies on being polled together with the handler.
+fn time_limit(limit: Duration) -> LocalBoxFuture<'static, ()> {
+    let Some(deadline) = Instant::now().checked_add(limit) else {
+        return Box::pin(std::future::pending());
+    };
+    Box::pin(async move {
+        while Instant::now() <= deadline {
+            let (mut pause, mut polls) = (pin!(sleep_in_real_time(STUCK_AFTER)), 0_u64);
+            poll_fn(|cx| {
+                polls += 1;
+                if Instant::now() > deadline { Poll::Ready(()) } else { pause.as_mut().poll(cx) }
+            })
+            .await;
+            // One poll begins the pause, and one ends it.
+            if polls <= 2 && Instant::now() <= deadline {
+                return sleep_until(deadline).await;
+            }
+        }
+    })
+}
+
+/// Sleeps without moving a paused clock.
+pub(super) async fn sleep_in_real_time(duration: Duration) {
+    let (_sleeping, dropped) = std::sync::mpsc::channel::<()>();
+    let (wake, woken) = oneshot::channel();
+    std::thread::spawn(move || _ = wake.send(dropped.recv_timeout(duration)));
+    _ = woken.await;
+}
