@@ -4,7 +4,7 @@
 
 use actix_rt::time::Instant;
 use meshwork_protocol::store::limits::{LIST_MAX, LISTED_PREREQUISITES_MAX, SEARCH_TIME_MAX};
-use meshwork_protocol::store::search::{Grouper, Hit, Scan, Scanned, Walk};
+use meshwork_protocol::store::search::{During, Grouper, Hit, Place, Scan, Scanned, Source, Walk};
 use meshwork_protocol::store::{
     ErrorGroups, FoundJob, JobCount, JobQuery, JobStatus, JobSummary, ReadHorizon, ReadOptions,
     SearchCursor, SearchPage, StoreResult,
@@ -88,7 +88,12 @@ impl<'a> Admin<'a> {
     }
 
     /// Sends a scan of `walk`, and applies the conditions that stores do not know.
-    pub(super) async fn scan(self, walk: &Walk, scan: Scan) -> StoreResult<Scanned> {
+    pub(super) async fn scan(self, walk: &Walk, mut scan: Scan) -> StoreResult<Scanned> {
+        if let Some(during) = &scan.query.during
+            && scan.from == Place::start(Source::Accepted)
+        {
+            scan.from.seq = self.seq_after(during, &scan).await?;
+        }
         let mut scanned = self.store.call(scan).await?;
         scanned.hits.retain(|(_, hit)| walk.is_in_group(&hit.summary));
         if scanned.hits.iter().any(|(_, hit)| walk.is_late(&hit.summary, i64::MAX)) {
@@ -96,6 +101,23 @@ impl<'a> Admin<'a> {
             scanned.hits.retain(|(_, hit)| !walk.is_late(&hit.summary, now_ms));
         }
         Ok(scanned)
+    }
+
+    /// Bisects the order of acceptance for the position from which all jobs are too new for `during`.
+    async fn seq_after(self, during: &During, model: &Scan) -> StoreResult<i64> {
+        let (mut low, mut high) = (0, self.store.call(ReadHorizon).await?.seq.saturating_add(1));
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let from = Place { seq: middle + 1, ..Place::start(Source::Accepted) };
+            let probe = Scan { query: JobQuery::default().into(), from, max: 1, ..model.clone() };
+            match self.store.call(probe).await?.hits.pop() {
+                Some((place, hit)) if during.is_over_at(hit.summary.accepted_ms) => {
+                    high = place.seq
+                }
+                _ => low = middle + 1,
+            }
+        }
+        Ok(high)
     }
 
     /// Returns `cursor`, or else one that covers the jobs that the store has now.

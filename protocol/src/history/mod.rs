@@ -4,6 +4,7 @@
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 
+mod handlers;
 pub mod limits;
 mod period;
 mod rollup;

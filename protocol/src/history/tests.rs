@@ -190,3 +190,22 @@ fn no_kind_of_mark_crowds_out_another() {
     let expected = ["action", "start", "action"].map(|it| [it; limits::MARKS_MAX]).concat();
     assert_eq!(json!(kinds), json!(expected));
 }
+
+#[test]
+fn handlers_are_summed_over_the_period_and_the_selected_queue() {
+    let mut ring = Ring::default();
+    for (minute, names) in
+        [(1, ["a", "g", "q"]), (2, ["b", "g", "q"]), (2, ["a", "g", "r"]), (3, ["a", "h", "q"])]
+    {
+        ring.add([minute, minute], names, 100);
+    }
+    let history = ring.read(3, &Selection { queue: Some("q".into()), handler: Some("h".into()) });
+    let row = |nth: usize| {
+        ["handler", "succeeded", "run_total_ms", "wait_p99_ms"]
+            .map(|key| history["by_handler"][nth][key].clone())
+    };
+    assert_eq!(
+        json!([row(0), row(1)]),
+        json!([["g", 20, 2_000.0, null], ["h", 10, 1_000.0, null]])
+    );
+}

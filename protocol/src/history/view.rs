@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::handlers::{HandlerFigures, by_handler};
 use super::period::Period;
 use super::rollup::{Mark, MarkKind, Rollup, Work};
 use super::selection::{Point, Selection};
@@ -23,6 +24,7 @@ pub struct History {
     slowdowns: Vec<Slowdown>,
     queues: BTreeSet<String>,
     handlers: BTreeSet<String>,
+    by_handler: Vec<HandlerFigures>,
 }
 
 #[derive(Debug, Serialize)]
@@ -51,6 +53,7 @@ impl History {
             slowdowns: slowdowns(rollups, |handler| selected.contains(handler)),
             queues: all().map(|it| it.1.into()).collect(),
             handlers: all().map(|it| it.0.into()).collect(),
+            by_handler: by_handler(rollups, selection.queue.clone()),
         }
     }
 }

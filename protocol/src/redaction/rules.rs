@@ -71,6 +71,7 @@ impl Redaction {
             node: _,
             accepted_from_ms: _,
             accepted_before_ms: _,
+            during: _,
             halted: _,
             version: _,
             waits_for: _,

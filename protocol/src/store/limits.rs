@@ -264,6 +264,10 @@ pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
 /// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
 pub const LISTED_MESSAGES_MAX: usize = 20;
 
+/// How far an enqueuer's clock may be ahead before a search by interval can miss jobs. Such a search also reads
+/// the jobs of this much time after its interval.
+pub const ACCEPTANCE_SKEW_MAX_MS: u64 = 10_000;
+
 /// The time after which a due timer is claimed again, if earlier messages were in its way. The turn that
 /// finishes them fires it, so this only covers a message that ends otherwise.
 pub const TIMER_RECHECK: Duration = Duration::from_secs(1);

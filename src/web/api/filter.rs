@@ -20,6 +20,7 @@ pub(super) const FILTER: &[&str] = &[
     "arguments",
     "accepted_from_ms",
     "accepted_before_ms",
+    "during",
     "halted",
     "version",
     "waits_for",
@@ -39,6 +40,7 @@ pub(super) fn read(fields: &Fields, redaction: &Redaction) -> Result<JobQuery, R
     query.arguments = short_text(fields, "arguments")?;
     query.accepted_from_ms = fields.number("accepted_from_ms", 0..=NUMBER_MAX)?;
     query.accepted_before_ms = fields.number("accepted_before_ms", 0..=NUMBER_MAX)?;
+    query.during = fields.text("during")?;
     query.halted = fields.flag("halted")?;
     query.version = fields.number("version", 0..=u32::MAX)?;
     query.unique = short_text(fields, "unique")?;

@@ -15,6 +15,7 @@
 //! | `$24`, `$25` | the least delay of a halted flow if only those match, and the version |
 //! | `$26` to `$28` | the unique key, and the key and value of metadata |
 //! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
+//! | `$31` to `$35` | the interval of a `During`, and its three facts |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
@@ -36,6 +37,20 @@ use super::step::{Step, step};
 macro_rules! failed_on {
     () => {
         "(SELECT e.node FROM meshwork.attempt_errors e WHERE e.job = s.id ORDER BY e.token DESC LIMIT 1)"
+    };
+}
+
+/// The position of the status of the job `s` in [`JobStatus::ALL`].
+macro_rules! status {
+    () => {
+        "CASE
+            WHEN s.state = {CLAIMED} AND s.started IS NOT NULL THEN 2
+            WHEN s.state = {SUCCEEDED} THEN 4 WHEN s.state >= {DEAD} THEN s.state - 1
+            WHEN s.state IN ({QUEUED}, {CLAIMED}) OR s.due_by = {PARKED} THEN 0
+            WHEN s.due_by >= {BEHIND} THEN 1
+            WHEN s.due_ms <= CASE s.due_by WHEN {WALL_CLOCK} THEN (SELECT unix_ms FROM c) ELSE (SELECT steady_ms FROM c) END THEN 0
+            WHEN s.state = {SCHEDULED} THEN 1 ELSE 3
+        END"
     };
 }
 
@@ -79,14 +94,7 @@ macro_rules! scan {
                 SELECT * FROM (
                     SELECT s.*, s.id IS NULL OR s.nth = $1 OR s.bytes >= $2 AS is_last, CASE WHEN s.accepted <= $20
                         AND $9 >> (s.state + (s.state = {CLAIMED} AND s.started IS NOT NULL)::integer) & 1 = 1
-                        AND $10 >> CASE
-                            WHEN s.state = {CLAIMED} AND s.started IS NOT NULL THEN 2
-                            WHEN s.state = {SUCCEEDED} THEN 4 WHEN s.state >= {DEAD} THEN s.state - 1
-                            WHEN s.state IN ({QUEUED}, {CLAIMED}) OR s.due_by = {PARKED} THEN 0
-                            WHEN s.due_by >= {BEHIND} THEN 1
-                            WHEN s.due_ms <= CASE s.due_by WHEN {WALL_CLOCK} THEN (SELECT unix_ms FROM c) ELSE (SELECT steady_ms FROM c) END THEN 0
-                            WHEN s.state = {SCHEDULED} THEN 1 ELSE 3
-                        END & 1 = 1
+                        AND $10 >> ", status!(), " & 1 = 1
                         AND ($11 IS NULL OR s.handler = $11) AND ($12 IS NULL OR coalesce(s.queue, 'default') = $12)
                         AND ($13 IS NULL OR s.tenant = $13) AND ($14 IS NULL OR s.key = $14)
                         AND s.enqueued_ms >= $16 AND s.enqueued_ms < $17
@@ -102,6 +110,9 @@ macro_rules! scan {
                         AND ($29 IS NULL OR s.state = {SCHEDULED} AND s.error ^@ ANY (string_to_array($29, chr(10))))
                         AND ($30 IS NULL OR EXISTS (SELECT FROM meshwork.steps t WHERE t.job = s.id
                             AND strpos(chr(10) || coalesce(t.awaits, '') || chr(10), $30) > 0 OFFSET 0))
+                        AND ($31 IS NULL OR $33 AND s.state = {SUCCEEDED} AND s.finished_ms >= $31 AND s.finished_ms < $32
+                            OR $34 AND EXISTS (SELECT FROM meshwork.attempt_errors e WHERE e.job = s.id AND e.at_ms >= $31 AND e.at_ms < $32 OFFSET 0)
+                            OR $35 AND s.enqueued_ms < $32 AND coalesce(s.finished_ms >= $31, ", status!(), " <> 1))
                     THEN true ELSE false END AS is_match
                     FROM entries s WHERE s.bytes - s.size < $2 OFFSET 0
                 ) m WHERE m.is_match OR m.is_last LIMIT $3
@@ -312,6 +323,7 @@ fn query(scan: &Scan) -> Step<'static> {
         Source::Keyed => (KEYED, from.seq),
     };
     let wait = query.wait_filter();
+    let during = query.during.as_ref();
     let pattern = |text: Option<&str>| Needle::new(text).map(|needle| needle.pattern());
     step!(
         sql,
@@ -345,6 +357,11 @@ fn query(scan: &Scan) -> Step<'static> {
         query.metadata.as_ref().map(|(_, value)| text(value).into_owned()),
         wait.as_ref().map(|it| it.reasons.join("\n")),
         wait.and_then(|it| it.source),
+        during.map(|it| saturated(it.ms.start)),
+        during.map(|it| saturated(it.ms.end)),
+        during.is_some_and(|it| it.succeeded),
+        during.is_some_and(|it| it.failed),
+        during.is_some_and(|it| it.unfinished),
     )
 }
 

@@ -11,7 +11,7 @@ use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
 use meshwork_protocol::store::search::{
-    Body, Head, Hit, Horizon, Place, Scanner, Source, flow_version, preview, suspension,
+    Body, Head, Hit, Horizon, Life, Place, Scanner, Source, flow_version, preview, suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -120,6 +120,7 @@ const VERSION: &str = "
     SELECT coalesce(version, 0), EXISTS (SELECT 1 FROM meshwork_steps WHERE job = ?1),
         coalesce(run, 1) > coalesce(fresh_run, 1)
     FROM job_states WHERE seq = ?1";
+const FAILURES: &str = "SELECT at_ms FROM attempt_errors WHERE seq = ?1";
 const NEWEST: &str = "SELECT seq FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 const PREREQUISITES: &str = "
@@ -316,6 +317,7 @@ impl Reader<'_> {
         let metadata = text(row, 19)?.filter(|_| self.scan.query.metadata.is_some());
         let (metadata, awaits) =
             (metadata.and_then(Metadata::from_json), self.awaits(row.get(0)?)?);
+        let life = self.scan.query.during.as_ref().map(|_| self.life(row)).transpose()?;
         let body = Body {
             key: text(row, 13)?,
             accepted_ms: unsigned(row, 7)?,
@@ -326,11 +328,25 @@ impl Reader<'_> {
             unique: text(row, 18)?,
             metadata: metadata.as_ref(),
             awaits: &awaits,
+            life: life.as_ref(),
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
         }
         Ok(())
+    }
+
+    /// Reads a row of [`BODY`], and the job's failures.
+    fn life(&self, row: &Row<'_>) -> rusqlite::Result<Life> {
+        let (state, readiness) = (state(row, 4)?, readiness(self.tx, row.get(8)?, row.get(9)?));
+        let mut failures = self.tx.connection.prepare_cached(FAILURES)?;
+        let failed_ms = failures.query_map([row.get::<_, i64>(0)?], |row| unsigned(row, 0))?;
+        Ok(Life {
+            state,
+            is_scheduled: JobStatus::of(state, readiness) == JobStatus::Scheduled,
+            finished_ms: row.get::<_, Option<i64>>(10)?.map(i64::cast_unsigned),
+            failed_ms: failed_ms.collect::<rusqlite::Result<_>>()?,
+        })
     }
 
     fn awaits(&self, seq: i64) -> rusqlite::Result<String> {

@@ -5,6 +5,7 @@
 //! continue. Lists, counts, [`ErrorGroups`] and bulk actions are all built from scans.
 
 mod cursor;
+mod during;
 mod found;
 mod groups;
 mod query;
@@ -15,6 +16,7 @@ mod waiting;
 mod walk;
 
 pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
+pub use during::{During, Life};
 pub use found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
 pub use groups::{ErrorGroup, ErrorGroups, GroupId, Grouper};
 pub use query::{JobQuery, flow_version};

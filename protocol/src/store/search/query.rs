@@ -1,5 +1,6 @@
 //! The conditions of a search.
 
+use super::during::During;
 use super::quotes::before_quotes;
 use super::waiting::WaitFilter;
 use crate::id::{HandlerName, NodeId, QueueName, Tenant};
@@ -62,6 +63,9 @@ pub struct JobQuery {
     pub unique: Option<String>,
     /// Matches jobs whose metadata has this key with exactly this value.
     pub metadata: Option<(String, String)>,
+    /// Matches the jobs behind a point of a chart.
+    #[doc(hidden)]
+    pub during: Option<During>,
     /// Matches jobs in any of these stored states, and lists them newest first.
     #[doc(hidden)]
     pub states: Vec<JobState>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cursor::{Horizon, Place, Source};
+use super::during::{During, Life};
 use super::found::Hit;
 use super::query::JobQuery;
 use super::text::Needle;
@@ -174,6 +175,7 @@ pub struct Body<'a> {
     pub metadata: Option<&'a Metadata>,
     /// The sources of the job's open waits, one per line.
     pub awaits: &'a str,
+    pub life: Option<&'a Life>,
 }
 
 /// Executes a [`Scan`] for a store that passes it the entries of the index one by one.
@@ -258,10 +260,13 @@ impl<'a> Scanner<'a> {
     pub fn matches_body(&mut self, job: &Body<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let nodes = [job.owner, job.failed_on];
+        let is_within =
+            |it: &During| job.life.is_some_and(|life| it.matches(job.accepted_ms, life));
         self.bytes += job.arguments.len() as u64;
         !self.is_since(job.accepted_ms, scan.horizon.accepted_ms)
             && query.accepted_from_ms.is_none_or(|from| job.accepted_ms >= from)
             && query.accepted_before_ms.is_none_or(|before| job.accepted_ms < before)
+            && query.during.as_ref().is_none_or(is_within)
             && query.version.is_none_or(|version| Some(version) == job.version)
             && query.key.as_deref().is_none_or(|key| Some(key) == job.key)
             && query.unique.as_deref().is_none_or(|key| Some(key) == job.unique)

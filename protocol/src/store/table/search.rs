@@ -11,7 +11,7 @@ use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::operator::{JobPage, ListJobs, ReadOptions};
 use crate::store::search::{
-    Body, Describe, FoundJob, Head, Hit, Horizon, Place, ReadHorizon, Scan, Scanned, Scanner,
+    Body, Describe, FoundJob, Head, Hit, Horizon, Life, Place, ReadHorizon, Scan, Scanned, Scanner,
     Source, flow_version, preview, suspension,
 };
 use crate::store::status::{JobStatus, Readiness};
@@ -69,6 +69,12 @@ impl Row {
         }
         let sources = self.steps.iter().flat_map(|step| &step.awaits);
         let awaits = sources.map(|it| it.0.as_str()).collect::<Vec<_>>().join("\n");
+        let life = Life {
+            state: self.state,
+            is_scheduled: JobStatus::of(self.state, head.readiness) == JobStatus::Scheduled,
+            finished_ms: self.finished_ms,
+            failed_ms: self.errors.iter().map(|(error, _)| error.at_ms).collect(),
+        };
         let body = Body {
             key: spec.key.as_deref(),
             accepted_ms: spec.enqueued_ms,
@@ -79,6 +85,7 @@ impl Row {
             unique: spec.terms.unique.as_deref(),
             metadata: spec.terms.metadata.as_ref(),
             awaits: &awaits,
+            life: Some(&life),
         };
         scanner.matches_body(&body)
     }

@@ -36,7 +36,7 @@ export function keepFocusAcrossRenders() {
 export function trapTab(container, event) {
   if (event.key !== "Tab") return;
   /** @type {HTMLElement[]} */
-  const stops = Array.from(container.querySelectorAll("a[href], :is(button, input, select):enabled"));
+  const stops = Array.from(container.querySelectorAll("a[href], :is(button, input, select, textarea):enabled"));
   const [edge, other] = event.shiftKey ? [stops[0], stops.at(-1)] : [stops.at(-1), stops[0]];
   if (event.target !== edge && event.target !== container) return;
   event.preventDefault();

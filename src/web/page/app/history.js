@@ -19,8 +19,11 @@ const NODE_COLOURS = ["blue", "orange", "green", "purple", "red", "muted"];
 /** @param {{ history: History, selection: import("./handlers.js").Selection }} props */
 function Charts({ history, selection }) {
   const [cursor, setCursor] = useState(/** @type {number | undefined} */ (undefined));
-  /** @type {(name: string, colour: string, field: keyof History["points"][number]) => Line} */
+  /** @type {(name: string, colour: string, field: Exclude<keyof History["points"][number], "complete">) => Line} */
   const line = (name, colour, field) => ({ name, colour, values: history.points.map((it) => it[field]) });
+  // An incomplete point has lower bounds, so its zero is unknown.
+  /** @type {typeof line} */
+  const count = (name, colour, field) => ({ name, colour, values: history.points.map((it) => (it.complete ? it[field] : it[field] || null)) });
   /** @type {(title: string, event: string, format: typeof span, ...lines: Line[]) => import("preact").ComponentChildren} */
   const plot = (title, event, format, ...lines) => h(Plot, {
     title, history, lines, format, isTime: format === span, cursor, setCursor,
@@ -28,8 +31,8 @@ function Charts({ history, selection }) {
   });
   const step = exactSpan(history.step_ms).replace(/^1 /, "");
   return h("div", { id: "plots" },
-    plot(`Completions per ${step}`, "succeeded", whole, line("succeeded", "green", "succeeded")),
-    plot(`Failures per ${step}`, "failed", whole, line("failed attempts", "red", "failed")),
+    plot(`Completions per ${step}`, "succeeded", whole, count("succeeded", "green", "succeeded")),
+    plot(`Failures per ${step}`, "failed", whole, count("failed attempts", "red", "failed")),
     plot("Backlog", "unfinished", whole, line("most due jobs", "purple", "due")),
     plot("Wait", "unfinished", span, line("median", "blue", "wait_p50_ms"), line("p99", "orange", "wait_p99_ms")),
     plot("Run time", "ran", span, line("median", "blue", "run_p50_ms"), line("p99", "orange", "run_p99_ms")),

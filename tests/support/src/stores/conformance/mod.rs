@@ -320,6 +320,7 @@ cases! {
     search {
         a_search_finds_each_job_under_one_status,
         a_search_has_what_its_query_names,
+        a_search_finds_the_jobs_of_an_interval,
         a_search_finds_flows_by_version,
         halted_flows_are_found_and_resumed,
         search_text_is_literal_and_ignores_case,

@@ -405,3 +405,37 @@ pub(super) async fn a_search_finds_flows_by_version(t: Subject) {
         assert_eq!((job.run, job.version), expected, "job {n}");
     }
 }
+
+pub(super) async fn a_search_finds_the_jobs_of_an_interval(t: Subject) {
+    const MINUTE: u64 = 60_000;
+    let [a] = register(&t.store, ["a"]).await;
+    for minute in 0..4 {
+        let enqueued_ms = START_MS + minute * MINUTE;
+        let job = |n: u64| JobSpec { enqueued_ms, ..spec(10 * minute + n) };
+        let ends = [
+            Disposition::Succeeded("1".into()),
+            Disposition::Dead("no".into()),
+            backoff(9 * MINUTE),
+        ];
+        add_run(&t, &a, (1..).map(job).zip(ends)).await;
+        add(&t, &a, [JobSpec { due: Due::After { ms: 9 * MINUTE }, ..job(4) }, job(5)]).await;
+        t.clock.advance(Duration::from_millis(MINUTE));
+    }
+    let cases: [(&str, u64, &[u64]); 7] = [
+        ("succeeded", 1, &[11]),
+        ("failed", 1, &[12, 13]),
+        ("ran", 0, &[1, 2, 3]),
+        ("ran", 3, &[31, 32, 33]),
+        ("ran", 4, &[]),
+        ("unfinished", 1, &[3, 5, 11, 12, 13, 15]),
+        ("unfinished", 4, &[3, 5, 13, 15, 23, 25, 33, 35]),
+    ];
+    for (event, minute, jobs) in cases {
+        let from = START_MS + minute * MINUTE;
+        for before in [from + 1, from + MINUTE] {
+            let query = query(|it| it.during = format!("{event}:{from}:{before}").parse().ok());
+            finds(&t, &query, jobs).await;
+            assert_eq!(pages(&t, &query, 2).await.len(), jobs.len());
+        }
+    }
+}
