@@ -434,7 +434,7 @@ impl Host {
             self.effects.push_back(Effect::Store(Request::Claim(claim)));
         }
         self.effects.extend(self.intake.errands.drain(..).map(|errand| match errand {
-            Errand::Look => Effect::Store(Request::Look(NextDue { node: self.owner.node.clone() })),
+            Errand::Look => Effect::Store(Request::Look(NextDue::of(self.owner.node.clone()))),
             Errand::Route(route) => Effect::Store(Request::Route(route)),
             Errand::Nudge(node, nudge) => Effect::Nudge(node, nudge),
         }));

@@ -665,6 +665,16 @@ impl Counts {
 pub struct NextDue {
     /// The node.
     pub node: NodeId,
+    /// Whether to include work that the store has deferred, such as jobs enqueued through SQL. A store
+    /// that does not know yet whose jobs those are reports them as due now.
+    pub is_thorough: bool,
+}
+
+impl NextDue {
+    /// Returns the request of a regular poll.
+    pub fn of(node: NodeId) -> Self {
+        Self { node, is_thorough: false }
+    }
 }
 
 impl Request for NextDue {

@@ -59,7 +59,7 @@ impl Mesh {
     async fn read_work(&self) -> Result<Reading, StoreError> {
         let (store, me) = (self.store(), self.id());
         let leases = store.call(Leases).await?;
-        let upcoming = store.call(NextDue { node: me.clone() }).await?;
+        let upcoming = store.call(NextDue { node: me.clone(), is_thorough: true }).await?;
         let owner = Owner { node: me.clone(), generation: self.generation() };
         let held = store.call(ClaimsOf { owner }).await?;
         let counters = self.metrics();

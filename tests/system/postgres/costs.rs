@@ -295,7 +295,7 @@ async fn do_everything(t: &Subject, first: u64) {
     let again = Disposition::RetryAfter { delay: Duration::ZERO, error: "no".into() };
     let again = Ended { claim: claim(n2, 1), disposition: again };
     assert_eq!(finish(store, vec![succeeded(n1, 1), again]).await, [true, true]);
-    ask(store, NextDue { node: node("a") }).await.unwrap();
+    ask(store, NextDue::of(node("a"))).await.unwrap();
     let next = claim_due(store, &a, 9).await;
     assert_eq!(next.len(), 5, "all but the finished, the expired and the second of the key");
     assert_eq!(start(store, &a, next.iter().map(ClaimedJob::claim).collect()).await, [true; 5]);
@@ -425,7 +425,7 @@ async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
     }
     for _ in 0..POLLS {
         assert_eq!(claim_due(&t.store, &a, 9).await, []);
-        assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(Upcoming::default()));
+        assert_eq!(ask(&t.store, NextDue::of(node("a"))).await, Ok(Upcoming::default()));
     }
     drop(user);
     let read = "

@@ -252,7 +252,7 @@ async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread()
     assert_eq!(ask(store, next).await, Ok(Continued::Done));
     t.clock.advance(Duration::from_secs(86_400));
     assert_eq!(run(store, &old).await, [id(1)]);
-    assert_eq!(ask(store, NextDue { node: node("old") }).await, Ok(Upcoming::default()));
+    assert_eq!(ask(store, NextDue::of(node("old"))).await, Ok(Upcoming::default()));
 
     let claims: Vec<_> = claim_due(store, &a, 9).await.iter().map(ClaimedJob::claim).collect();
     let steal =
@@ -260,7 +260,7 @@ async fn older_nodes_neither_claim_nor_steal_the_flows_that_they_would_misread()
     assert!(ask(store, steal).await.unwrap().is_empty());
     assert_eq!(ask(store, Release { owner: a, claims }).await, Ok(4));
     assert_eq!(run(store, &old).await, []);
-    assert_eq!(ask(store, NextDue { node: node("old") }).await, Ok(Upcoming::default()));
+    assert_eq!(ask(store, NextDue::of(node("old"))).await, Ok(Upcoming::default()));
 }
 
 #[actix::test]

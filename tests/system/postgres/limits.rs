@@ -311,7 +311,7 @@ async fn stalled_holder_of_a_gate_delays_no_other_job() {
     let stalled = client(&t).await;
     stalled.batch_execute(LOCK_GATE).await.unwrap();
     assert_eq!(ids(&claim_due(&t.store, &a, 1).await), [id(2)]);
-    assert!(ask(&t.store, NextDue { node: node("a") }).await.unwrap().due_in.is_some());
+    assert!(ask(&t.store, NextDue::of(node("a"))).await.unwrap().due_in.is_some());
     stalled.batch_execute("COMMIT").await.unwrap();
     assert_eq!(ids(&claim_due(&t.store, &a, 1).await), [id(1)]);
 }
@@ -327,7 +327,7 @@ async fn claim_that_has_jobs_parks_none_for_a_gate_that_is_only_locked() {
     let other = client(&t).await;
     other.batch_execute(LOCK_GATE).await.unwrap();
     assert_eq!(ids(&claim_due(&t.store, &a, 9).await), [id(2)]);
-    assert!(ask(&t.store, NextDue { node: node("a") }).await.unwrap().due_in.is_some());
+    assert!(ask(&t.store, NextDue::of(node("a"))).await.unwrap().due_in.is_some());
     other.batch_execute("COMMIT").await.unwrap();
     // A parked job would make the insert park this one too.
     let job = NewJob { claim: true, ..unclaimed(limited(3, "k"), "a") };
@@ -451,7 +451,7 @@ async fn claims_read_neither_parked_backlogs_nor_other_keys() {
             let jobs = claim_started(&t.store, &a, 9, 2).await;
             assert_eq!(jobs.len(), 4, "two of the hot key, one of the slow key, and one without");
             start_rest(&t.store, &a, &jobs).await;
-            ask(&t.store, NextDue { node: node("a") }).await.unwrap();
+            ask(&t.store, NextDue::of(node("a"))).await.unwrap();
             ask(&t.store, ReadWaits { jobs: vec![id(first + 2)] }).await.unwrap();
             succeed(&t.store, &jobs).await;
         };
@@ -562,7 +562,7 @@ async fn small_claims_use_the_room_of_more_keys_than_one_claim_checks() {
 }
 
 async fn due_in(store: &StoreHandle) -> Option<Duration> {
-    ask(store, NextDue { node: node("a") }).await.unwrap().due_in
+    ask(store, NextDue::of(node("a"))).await.unwrap().due_in
 }
 
 #[actix::test]

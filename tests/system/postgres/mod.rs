@@ -14,6 +14,7 @@ mod fixtures;
 mod flows;
 mod generated;
 mod guest;
+mod idle;
 mod json;
 mod late_start;
 mod limits;

@@ -207,7 +207,7 @@ async fn queues_that_share_a_lane_are_paused_and_counted_separately() {
     assert_eq!(pause(11, true).await, Ok(true));
     let claimed = claim_due(&t.store, &a, 99).await;
     assert!(claimed.iter().map(|job| job.spec.id).eq((1..=10).chain([12]).map(id)));
-    assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(Upcoming::default()));
+    assert_eq!(ask(&t.store, NextDue::of(node("a"))).await, Ok(Upcoming::default()));
     assert_eq!(pause(12, true).await, Ok(true));
     assert_eq!(start(&t.store, &a, vec![claim(10, 1), claim(12, 1)]).await, [true, false]);
     let waiting =

@@ -113,7 +113,12 @@ impl Task for NextDue {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Upcoming> {
         let upcoming = async |link: &Link, _| {
             let (epoch, memory) = (link.database.epoch(), link.database.memory());
-            let sql = "SELECT * FROM meshwork.upcoming($1, $2, $3)";
+            let sql = if self.is_thorough {
+                "SELECT CASE WHEN EXISTS (SELECT FROM meshwork.unsettled) THEN 0 ELSE due_in_ms END, highest, tenants
+                 FROM meshwork.upcoming($1, $2, $3)"
+            } else {
+                "SELECT * FROM meshwork.upcoming($1, $2, $3)"
+            };
             let row = link.call(step!(sql, epoch, self.node.as_str(), memory)).await?;
             let due_in_ms: Option<i64> = row.try_get(0)?;
             let due_in = due_in_ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));

@@ -216,6 +216,10 @@ impl Operation for CountJobs {
 impl Operation for NextDue {
     const PRECEDENCE: Precedence = Precedence::Read;
 
+    fn follows_inbox(&self) -> bool {
+        self.is_thorough
+    }
+
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let (at, after, highest, wake): (Option<i64>, Option<i64>, Option<i16>, Option<i64>) = tx
             .connection

@@ -774,7 +774,7 @@ async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overview {
         };
         records.push((record, ask(&t.store, awaited).await.unwrap(), attempts));
     }
-    let next_due = async |name| ask(&t.store, NextDue { node: node(name) }).await.unwrap();
+    let next_due = async |name| ask(&t.store, NextDue::of(node(name))).await.unwrap();
     (
         ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap(),
         ask(&t.store, CountJobs).await.unwrap(),

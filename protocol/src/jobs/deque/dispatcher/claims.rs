@@ -319,7 +319,7 @@ impl Dispatcher {
     }
 
     pub(super) fn look(&mut self) {
-        self.effects.push_back(Effect::Look(NextDue { node: self.owner.node.clone() }));
+        self.effects.push_back(Effect::Look(NextDue::of(self.owner.node.clone())));
     }
 
     pub(super) fn looked(&mut self, now: Instant, upcoming: &Upcoming) {

@@ -367,7 +367,7 @@ pub(super) async fn a_claim_tells_how_long_its_jobs_were_due(t: Subject) {
 
 pub(super) async fn what_waits_is_told_by_priority(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let upcoming = async || ask(&t.store, NextDue { node: node("a") }).await.unwrap();
+    let upcoming = async || ask(&t.store, NextDue::of(node("a"))).await.unwrap();
     assert_eq!(upcoming().await, Upcoming::default());
     let with = |n, priority| unclaimed(JobSpec { priority, ..spec(n) }, "b");
     let foreign = JobSpec { handler: handler("nobody"), priority: 99, ..spec(4) };
@@ -417,7 +417,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
         job(8, "digest", 0, 700),
     ];
     insert(&t.store, &a, jobs).await;
-    let next_due = async |of| ask(&t.store, NextDue { node: node(of) }).await.unwrap().due_in;
+    let next_due = async |of| ask(&t.store, NextDue::of(node(of))).await.unwrap().due_in;
     assert_eq!(next_due("a").await, Some(Duration::from_millis(700)));
     assert_eq!(next_due("b").await, Some(Duration::from_millis(500)));
     assert_eq!(next_due("c").await, None, "it never registered");

@@ -22,7 +22,7 @@ pub(super) async fn due_in(t: &Subject) -> Option<Duration> {
 }
 
 pub(super) async fn due_in_of(t: &Subject, name: &str) -> Option<Duration> {
-    ask(&t.store, NextDue { node: node(name) }).await.unwrap().due_in
+    ask(&t.store, NextDue::of(node(name))).await.unwrap().due_in
 }
 
 pub(super) async fn cancel<const N: usize>(t: &Subject, jobs: [u64; N]) -> Cancelled {

@@ -37,7 +37,7 @@ pub(super) async fn no_job_of_a_paused_queue_is_claimed_or_started(t: Subject) {
     t.clock.advance(Duration::from_millis(5));
     assert_eq!(claim_due(&t.store, &b, 9).await, []);
     assert_eq!(state(&t.store, 4).await, JobState::Scheduled, "no claim costs it anything");
-    assert_eq!(ask(&t.store, NextDue { node: node("b") }).await, Ok(Upcoming::default()));
+    assert_eq!(ask(&t.store, NextDue::of(node("b"))).await, Ok(Upcoming::default()));
     assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [true], "what runs goes on");
     let (queue, paused_ms) = ("mail".parse().unwrap(), Some(START_MS));
     let status = QueueStatus { queue, paused_ms, waiting: 3 };

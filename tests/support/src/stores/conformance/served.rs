@@ -48,7 +48,7 @@ pub(super) async fn a_restricted_node_sees_only_its_queues(t: Subject) {
     insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).into()).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 99).await), [(id(1), 1, 1), (id(10), 1, 1)]);
     let upcoming = Upcoming { due_in: Some(Duration::from_millis(3)), ..Upcoming::default() };
-    assert_eq!(ask(&t.store, NextDue { node: node("a") }).await, Ok(upcoming));
+    assert_eq!(ask(&t.store, NextDue::of(node("a"))).await, Ok(upcoming));
     t.clock.advance(Duration::from_millis(3));
     assert_eq!(brief(&claim_due(&t.store, &a, 99).await), [(id(22), 1, 1)]);
     let (b, _) = register_in(&t, "b", &["default"]).await;

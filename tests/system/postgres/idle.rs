@@ -1,0 +1,109 @@
+//! Tests `Mesh::idle` with every kind of work.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use meshwork::prelude::*;
+use meshwork::{DurableActor, DurableContext, Handles, Limit};
+use meshwork_test_support::folder_in_memory;
+use meshwork_test_support::wait::LIMIT;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::fixtures::{SERVER, database};
+
+/// Longer than the quiet time after which a node is idle.
+const PAUSE: Duration = Duration::from_millis(800);
+
+static DONE: AtomicU32 = AtomicU32::new(0);
+
+#[derive(Serialize, Deserialize)]
+enum Work {
+    Nothing,
+    Flow,
+    Retry,
+    Limited,
+}
+
+impl Job for Work {
+    const NAME: &'static str = "work";
+    type Output = ();
+}
+
+async fn work(work: Work, cx: JobContext) -> Result<(), JobError> {
+    match work {
+        Work::Nothing => {}
+        Work::Flow => {
+            cx.sleep("pause", PAUSE).await?;
+            cx.enqueue(Enqueue::new(&Work::Retry).backoff(PAUSE, PAUSE)).await?;
+        }
+        Work::Retry if cx.attempt() == 1 => return Err(std::io::Error::other("not yet").into()),
+        Work::Retry => {
+            cx.enqueue(Alarm::message("a", &Ring { is_due: false })).await?;
+        }
+        Work::Limited => {
+            DONE.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Alarm {
+    rings: u32,
+}
+
+impl DurableActor for Alarm {
+    const NAME: &'static str = "alarm";
+}
+
+#[derive(Serialize, Deserialize)]
+struct Ring {
+    is_due: bool,
+}
+
+impl Job for Ring {
+    const NAME: &'static str = "ring";
+    type Output = ();
+}
+
+impl Handles<Ring> for Alarm {
+    async fn handle(&mut self, ring: Ring, cx: &mut DurableContext<Self>) -> Result<(), JobError> {
+        self.rings += 1;
+        if !ring.is_due {
+            return cx.set_timer("ring", PAUSE, &Ring { is_due: true });
+        }
+        tokio::time::sleep(PAUSE).await;
+        (0..2).try_for_each(|_| cx.send(Enqueue::new(&Work::Limited).limit("slow")))
+    }
+}
+
+#[actix::test]
+async fn a_node_waits_for_flows_retries_actors_and_limits() {
+    let folder = folder_in_memory();
+    let postgres = Store::postgres(&SERVER.url(&database(&SERVER))).unwrap();
+    for store in [postgres, Store::sqlite(folder.path().join("jobs.db"))] {
+        let node = Mesh::on(store).job(work).actor::<Alarm, Ring>();
+        let limit = Limit::new().concurrency(1).rate(1, PAUSE);
+        let mesh = node.limit("slow", limit).start().await.unwrap();
+        mesh.enqueue(Enqueue::new(&Work::Flow)).await.unwrap();
+        timeout(LIMIT, mesh.idle_for(Duration::from_secs(30))).await.unwrap();
+        assert_eq!(DONE.swap(0, Ordering::SeqCst), 2);
+        mesh.shutdown(Duration::ZERO).await;
+    }
+}
+
+#[actix::test]
+async fn a_node_waits_for_its_job_behind_others_that_sql_has_enqueued() {
+    let database = database(&SERVER);
+    let store = Store::postgres(&SERVER.url(&database)).unwrap();
+    meshwork::Client::connect(store.clone()).await.unwrap();
+    let enqueue = r#"
+        SELECT count(meshwork.enqueue('other', '1')) FROM generate_series(1, 2100);
+        SELECT meshwork.enqueue('work', '"Nothing"')"#;
+    SERVER.ask(&database, enqueue);
+    let mesh = Mesh::on(store).job(work).start().await.unwrap();
+    timeout(LIMIT, mesh.idle()).await.unwrap();
+    assert_eq!(mesh.metrics().jobs_succeeded, 1);
+    mesh.shutdown(Duration::ZERO).await;
+}
