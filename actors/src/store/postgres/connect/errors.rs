@@ -29,22 +29,33 @@ impl From<Error> for Failure {
     }
 }
 
-/// Parts of PgBouncer's messages about an unavailable server. They have the code of a wrong password.
-const POOLER_OUTAGES: [&str; 5] = [
+/// Parts of the messages about an unavailable server behind PgBouncer, which uses one code for its own
+/// errors and for those that it passes on from a login.
+const POOLER_OUTAGES: [&str; 10] = [
     "cannot connect",
+    "conn crashed",
+    "connection slots",
+    "is disabled",
     "login has been failing",
-    "_timeout",
     "no more connections",
     "shutting down",
+    "the database system is",
+    "_timeout",
+    "too many",
 ];
+/// Parts of rejections, which PgBouncer may quote inside one of those messages.
+const POOLER_REJECTIONS: [&str; 5] =
+    ["authentication", "does not exist", "no such", "parameter", "pg_hba.conf"];
+
+fn is_pooler_outage(message: &str) -> bool {
+    let has = |part: &str| message.contains(part);
+    POOLER_OUTAGES.into_iter().any(has) && !POOLER_REJECTIONS.into_iter().any(has)
+}
 
 pub(super) fn is_transient(error: &Error) -> bool {
     if let Some(error) = error.as_db_error() {
         return match error.code().code() {
-            "08P01" => {
-                let has = |part: &str| error.message().contains(part);
-                POOLER_OUTAGES.into_iter().any(has) && !has("authentication") && !has("parameter")
-            }
+            "08P01" => is_pooler_outage(error.message()),
             // A connection exception, a lack of resources, or a server that starts or stops.
             code => ["08", "53", "57P"].into_iter().any(|class| code.starts_with(class)),
         };
@@ -111,5 +122,28 @@ pub(super) fn explain_login(error: &Error) -> String {
     match REMEDIES.iter().find(|(symptom, _)| text.contains(symptom)) {
         Some((_, remedy)) => format!("{text}; {remedy}"),
         None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_pooler_outage;
+
+    #[test]
+    fn a_poolers_outages_differ_from_its_rejections() {
+        for (message, expected) in [
+            ("query_wait_timeout", true),
+            ("server login has been failing, try again later (server_login_retry)", true),
+            ("server conn crashed?", true),
+            ("database \"app\" is disabled", true),
+            ("sorry, too many clients already", true),
+            ("the database system is starting up", true),
+            ("password authentication failed", false),
+            ("no such database: app", false),
+            ("unsupported startup parameter: statement_timeout", false),
+            ("server login has been failing, cached error: role \"a\" does not exist", false),
+        ] {
+            assert_eq!(is_pooler_outage(message), expected, "{message}");
+        }
     }
 }
