@@ -6,11 +6,12 @@ use std::time::Duration;
 use meshwork::prelude::*;
 use meshwork::{DurableActor, DurableContext, Handles, Limit};
 use meshwork_test_support::folder_in_memory;
+use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::LIMIT;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::fixtures::{SERVER, database};
+use super::fixtures::database;
 
 /// Longer than the quiet time after which a node is idle.
 const PAUSE: Duration = Duration::from_millis(800);
