@@ -296,6 +296,9 @@ pub const SILENT_PINGS: u32 = 5;
 /// Two failed connections within this time unlink a pair of members. A single one may be a restart.
 pub const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
 
+/// The least time between the two. A node that has stalled receives several reports at once.
+pub const CONNECT_FAILURES_APART: Duration = Duration::from_secs(2);
+
 /// How long such a pair stays unlinked. Each new trial can delay jobs by one connection timeout.
 pub const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
 

@@ -2,7 +2,7 @@
 //!
 //! | a node with a lease | is unlinked |
 //! |---|---|
-//! | was never a member | after [`JOIN_GRACE`] |
+//! | was never a member | after [`JOIN_GRACE`]; if gossip reaches others, only once it renews or reports |
 //! | was declared dead, or leaves pings unanswered | once it renews again, because it may have crashed |
 //! | reports twice that it cannot connect | for [`NO_STREAMS_KEPT`], on both sides |
 //!
@@ -16,7 +16,9 @@ use std::sync::Arc;
 use super::LeaseConfig;
 use crate::handlers::HandlersDigest;
 use crate::id::{NodeId, Owner};
-use crate::limits::{CONNECT_FAILURES_WITHIN, JOIN_GRACE, MEMBERS_MAX, NO_STREAMS_KEPT};
+use crate::limits::{
+    CONNECT_FAILURES_APART, CONNECT_FAILURES_WITHIN, JOIN_GRACE, MEMBERS_MAX, NO_STREAMS_KEPT,
+};
 use crate::links::{Cause, LinkReport, Links, Observation, Unlinked};
 use crate::member::MemberState;
 use crate::store::LeaseRow;
@@ -49,6 +51,8 @@ struct Streams {
     blocked_until: Instant,
     /// Until when a failure counts as a repeated one.
     doubted_until: Instant,
+    /// From when it does.
+    doubted_from: Instant,
 }
 
 /// The evidence about each link of one node.
@@ -60,6 +64,8 @@ pub(super) struct LinkWatch {
     /// Whether each member is present. An absent one is kept while it has a lease.
     members: BTreeMap<NodeId, bool>,
     silent: BTreeSet<Owner>,
+    /// The nodes that have reported through the store. Each is kept while it has a lease.
+    reporters: BTreeSet<NodeId>,
     /// Has only present members.
     streams: BTreeMap<NodeId, Streams>,
     links: Arc<Links>,
@@ -75,6 +81,7 @@ impl LinkWatch {
             leases: BTreeMap::new(),
             members: BTreeMap::new(),
             silent: BTreeSet::new(),
+            reporters: BTreeSet::new(),
             streams: BTreeMap::new(),
             links: Arc::default(),
             review_at: None,
@@ -109,6 +116,7 @@ impl LinkWatch {
         }
         let leased: BTreeSet<&NodeId> = rows.iter().map(|row| &row.owner.node).collect();
         self.members.retain(|node, is_present| *is_present || leased.contains(node));
+        self.reporters.retain(|node| leased.contains(node));
         self.review(now);
     }
 
@@ -135,10 +143,16 @@ impl LinkWatch {
 
     fn reported(&mut self, now: Instant, node: NodeId, report: LinkReport) {
         if report == LinkReport::Unreachable || !self.is_present(&node) {
+            if self.reporters.len() < MEMBERS_MAX {
+                self.reporters.insert(node);
+            }
             return;
         }
         let streams = self.streams.entry(node.clone()).or_default();
-        let is_repeated = report == LinkReport::ConnectFailed && now < streams.doubted_until;
+        if streams.doubted_until <= now {
+            streams.doubted_from = now + CONNECT_FAILURES_APART;
+        }
+        let is_repeated = report == LinkReport::ConnectFailed && streams.doubted_from <= now;
         if is_repeated || report == LinkReport::NoStreams {
             streams.blocked_until = now + NO_STREAMS_KEPT;
         }
@@ -166,12 +180,16 @@ impl LinkWatch {
 
     fn review(&mut self, now: Instant) {
         let (mut unlinked, mut deadlines) = (Vec::new(), Vec::new());
+        let is_alone =
+            !self.members.iter().any(|(node, is_present)| *is_present && *node != self.me);
         for (owner, lease) in &mut self.leases {
             let has_renewed = lease.renewals_when_lost.is_some_and(|it| it < lease.renewals);
             let (cause, is_certain) = match self.members.get(&owner.node) {
                 None => {
                     deadlines.push(lease.listed_at + JOIN_GRACE);
-                    (Cause::NoMember, lease.listed_at + JOIN_GRACE <= now)
+                    // In a linked mesh, a stranger has usually crashed or is still joining.
+                    let is_live = is_alone || has_renewed || self.reporters.contains(&owner.node);
+                    (Cause::NoMember, is_live && lease.listed_at + JOIN_GRACE <= now)
                 }
                 Some(false) => (Cause::NoMember, has_renewed),
                 Some(true) if self.silent.contains(owner) => (Cause::NoDatagrams, has_renewed),
@@ -252,6 +270,19 @@ mod tests {
     }
 
     #[test]
+    fn linked_node_counts_a_stranger_only_once_it_renews_or_reports() {
+        for renews in [true, false] {
+            let mut it = watch(false);
+            it.handle_member(at_ms(0), &node("c"), MemberState::Alive);
+            assert_eq!(list(&mut it, 2_000, 0), None);
+            if !renews {
+                it.observe(at_ms(2_000), Observation::Report(node("b"), LinkReport::Unreachable));
+            }
+            assert_eq!(list(&mut it, 3_000, u64::from(renews)), Some(Cause::NoMember));
+        }
+    }
+
+    #[test]
     fn lost_member_is_unlinked_only_if_it_renews_afterwards() {
         let (mut dead, mut silent) = (watch(true), watch(true));
         dead.handle_member(at_ms(6_000), &node("b"), MemberState::Dead);
@@ -269,10 +300,10 @@ mod tests {
             cause(it)
         };
         let mut it = watch(true);
-        let causes = [0, 30_000, 31_000].map(|ms| fail(&mut it, ms));
-        assert_eq!(causes, [None, None, Some(Cause::NoStreams)]);
+        let causes = [0, 30_000, 31_999, 32_000].map(|ms| fail(&mut it, ms));
+        assert_eq!(causes, [None, None, None, Some(Cause::NoStreams)]);
         assert_eq!(it.poll_effect(), Some(LinkEffect::Send(node("b"), LinkReport::NoStreams)));
-        it.handle_timeout(at_ms(151_000));
+        it.handle_timeout(at_ms(152_000));
         assert_eq!((cause(&it), fail(&mut it, 152_000)), (None, Some(Cause::NoStreams)));
     }
 }
