@@ -286,6 +286,13 @@ pub const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// the nudge, and the peer may have left. It exceeds the poll interval behind a connection pooler.
 pub const UNLINKED_HEAD_START: Duration = Duration::from_millis(250);
 
+/// How long a node leaves the last attempt of a job that it has failed to its unlinked peers. It covers
+/// two default polls, because one may coincide with this node's claim.
+pub const LAST_RETRY_WAIT: Duration = Duration::from_millis(2_500);
+
+/// The number of such jobs that a node remembers. A broken node is quarantined after far fewer failures.
+pub const LAST_RETRIES_MAX: usize = 64;
+
 /// How long a newly listed node has to join the mesh before it counts as unlinked.
 pub const JOIN_GRACE: Duration = Duration::from_secs(1);
 

@@ -33,13 +33,15 @@ pub enum Obstacle {
     QueueCap,
     /// The next slot is kept for another tenant.
     OtherTenants,
+    /// The node has failed such a job, whose last attempt an unlinked peer should run.
+    LastRetry,
 }
 
 impl Obstacle {
     /// Returns `true` if the node leaves the job to its peers, instead of running it later.
     pub fn is_for_peers(self) -> bool {
-        use Obstacle::{Draining, Isolation, Isolator, OtherQueue, Quarantine};
-        matches!(self, Draining | OtherQueue | Quarantine | Isolation | Isolator)
+        use Obstacle::{Draining, Isolation, Isolator, LastRetry, OtherQueue, Quarantine};
+        matches!(self, Draining | OtherQueue | Quarantine | Isolation | Isolator | LastRetry)
     }
 
     /// Returns `true` if a job that the node has claimed can wait in its deque.
@@ -62,6 +64,7 @@ impl fmt::Display for Obstacle {
             Self::HandlerLimit => "is at its limit for the handler",
             Self::QueueCap => "is at its cap for the queue",
             Self::OtherTenants => "keeps its next slot for another tenant",
+            Self::LastRetry => "leaves the last attempt of such a job to another node",
         })
     }
 }

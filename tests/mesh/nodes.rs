@@ -177,6 +177,24 @@ async fn an_idle_node_writes_only_its_first_report() {
 }
 
 #[actix::test]
+async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_its_peer() {
+    let folder = meshwork_test_support::folder_in_memory();
+    let good = node("good", &folder).poll_interval(Duration::from_millis(400));
+    let good = good.start().await.unwrap();
+    // Its polls win nearly every race.
+    let broken = node("broken", &folder).poll_interval(Duration::from_millis(10));
+    let broken = broken.protocol_period(Duration::from_millis(100)).start().await.unwrap();
+    eventually("the ring has both nodes", async || broken.hash_ring().len() == 2).await;
+    // Too few failures for a quarantine.
+    for _ in 0..3 {
+        let job = Enqueue::new(&Save).queue("files").max_attempts(3);
+        let ticket = broken.enqueue(job).await.unwrap();
+        assert!(good.outcome(&ticket).await.unwrap().succeeded().is_some());
+    }
+    tokio::join!(good.shutdown(Duration::ZERO), broken.shutdown(Duration::ZERO));
+}
+
+#[actix::test]
 async fn nodes_without_seeds_share_the_ring_and_the_long_jobs_of_one() {
     let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
     let mut nodes = Vec::new();

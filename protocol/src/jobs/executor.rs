@@ -714,7 +714,10 @@ impl Executor {
             self.report(Report::Attempt { job: job.spec.clone(), has_failed: failed });
         }
         match (again_in.map(|due_in| Nudge { priority, due_in }), retry_on) {
-            (Some(nudge), Some(node)) => self.report(Report::Moved(node, nudge)),
+            (Some(nudge), Some(node)) => {
+                let is_last = failed && job.attempt.saturating_add(1) >= job.spec.max_attempts;
+                self.report(Report::Moved(node, nudge, is_last.then(|| job.spec.clone())));
+            }
             (Some(nudge), None) => self.report(Report::Requeued(nudge)),
             (None, _) => {}
         }

@@ -596,6 +596,9 @@ impl Machine for Dispatcher {
         self.review_isolation(now);
         self.exclusions.quarantine.handle_timeout(now, self.router.peers());
         self.drive_quarantine(now);
+        if self.exclusions.last_retries.handle_timeout(now) {
+            self.poller.changed(None);
+        }
         if self.places.take_check(now) {
             self.release_overdue(now);
         }
@@ -626,6 +629,7 @@ impl Machine for Dispatcher {
             self.hint_keyed_at,
             self.exclusions.quarantine.poll_timeout(),
             self.exclusions.isolation.next_deadline(),
+            self.exclusions.last_retries.poll_timeout(),
             self.places.poll_timeout(),
             self.affinity.poll_timeout(),
         ];

@@ -4,6 +4,7 @@
 //! [`Obstacle`] of a single job, and the list of [`Exclusion`]s that a claim skips.
 
 use super::isolation::Isolation;
+use super::last_retries::LastRetries;
 use crate::fair::HeldUp;
 use crate::job::JobSpec;
 use crate::jobs::quarantine::Quarantine;
@@ -17,6 +18,7 @@ pub(super) struct Exclusions {
     pub(super) blocking: HeldUp,
     pub(super) quarantine: Quarantine,
     pub(super) isolation: Isolation,
+    pub(super) last_retries: LastRetries,
 }
 
 impl Exclusions {
@@ -37,7 +39,7 @@ impl Exclusions {
         }
     }
 
-    /// Lists the same conditions, and that of crash suspects.
+    /// Lists the same conditions, and those of crash suspects and last retries.
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
@@ -48,6 +50,7 @@ impl Exclusions {
         }
         let is_deferred = self.isolation.excludes_suspects();
         list.extend(is_deferred.then_some((Excluded::Suspects, Obstacle::Isolator)));
+        list.extend(self.last_retries.excluded().map(|jobs| (jobs, Obstacle::LastRetry)));
         let kinds = self.blocking.iter().cloned();
         list.extend(kinds.map(|(of, by)| (Excluded::Kind(of, by), Obstacle::BlockedThread)));
         list
@@ -56,6 +59,8 @@ impl Exclusions {
     /// Returns `true` if the node leaves some jobs to its peers. It then wakes them promptly, and does
     /// not steal, because it cannot choose which jobs it is offered.
     pub(super) fn leaves_jobs(&self) -> bool {
-        self.isolation.is_active || self.quarantine.is_excluding()
+        self.isolation.is_active
+            || self.quarantine.is_excluding()
+            || self.last_retries.excluded().next().is_some()
     }
 }

@@ -20,6 +20,7 @@ mod insert_batch;
 mod insert_time;
 mod isolation;
 mod keyed;
+mod last_retries;
 mod lifelines;
 mod nudges;
 mod offers;

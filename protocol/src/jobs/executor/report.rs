@@ -130,5 +130,7 @@ pub enum Report {
         has_failed: bool,
     },
     /// A job's retry was moved to this node.
-    Moved(NodeId, Nudge),
+    ///
+    /// The job is included if the retry is its last attempt.
+    Moved(NodeId, Nudge, Option<Arc<JobSpec>>),
 }

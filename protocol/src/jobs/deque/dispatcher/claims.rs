@@ -219,7 +219,8 @@ impl Dispatcher {
         except.reserve = self.affinity.reserve(&self.router, self.need(news.priority));
         except.gathered = self.gathering.handlers();
         except.by_age = freed.is_some() || self.places.is_yielding(now);
-        let start = if self.may_start_early(None) { starts.min(max) } else { 0 };
+        let may_start = self.may_start_early(None) && !self.exclusions.last_retries.is_near(now);
+        let start = if may_start { starts.min(max) } else { 0 };
         let starts = (start > 0).then(|| self.budget.reserve(now, start, false));
         let (owner, need) = (self.owner.clone(), except.reserve.map_or(0, |it| it.need));
         let generation = owner.generation;

@@ -303,7 +303,7 @@ impl Model {
             2 => Report::Isolating(of == tenant(0)),
             3 => Report::Requeued(Nudge::now(0)),
             4 => Report::PlaceFreed,
-            5 => Report::Moved(node("t"), Nudge::now(0)),
+            5 => Report::Moved(node("t"), Nudge::now(0), None),
             8 => Report::Outlasted,
             _ => Report::Attempt { job, has_failed: which == 6 },
         };

@@ -69,6 +69,9 @@ impl Dispatcher {
     }
 
     fn refusal(&mut self, now: Instant, job: &ClaimedJob) -> Option<Obstacle> {
+        if self.exclusions.last_retries.refuse(now, &job.spec) {
+            return Some(Obstacle::LastRetry);
+        }
         let lasting = self.obstacle(&job.spec, job.is_suspect).filter(|it| !it.is_brief());
         if lasting.is_none()
             && job.is_suspect

@@ -216,10 +216,16 @@ impl Dispatcher {
             Report::Requeued(nudge) => self.poller.reported(now, nudge),
             Report::PlaceFreed => _ = self.poller.changed(None),
             Report::Attempt { job, has_failed } => {
+                if !has_failed && self.exclusions.last_retries.succeeded(&job) {
+                    self.poller.changed(None);
+                }
                 self.exclusions.quarantine.record(now, &job, has_failed, self.router.peers());
                 self.drive_quarantine(now);
             }
-            Report::Moved(node, nudge) => {
+            Report::Moved(node, nudge, last) => {
+                if let Some(job) = last.filter(|_| self.unlinked.contains(&node)) {
+                    self.exclusions.last_retries.moved(job, now + nudge.due_in);
+                }
                 self.poller.moved_retry(now + nudge.due_in);
                 self.nudge(now, node, nudge);
             }

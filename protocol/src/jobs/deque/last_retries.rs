@@ -1,0 +1,96 @@
+//! Keeps a broken node from also using the last attempt of a job that it has moved to an unlinked peer.
+//!
+//! That peer may get no nudge, and the first claim wins. If the claim is this node's, it releases the
+//! job and skips the jobs of that tenant and handler until the peers have polled. Any success with
+//! such a job ends this, so a healthy node keeps its throughput.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::job::JobSpec;
+use crate::limits::{LAST_RETRIES_MAX, LAST_RETRY_WAIT};
+use crate::obstacle::Excluded;
+use crate::time::Instant;
+
+#[derive(Debug)]
+struct Retry {
+    job: Arc<JobSpec>,
+    /// When this node may run the job after all.
+    until: Instant,
+    is_released: bool,
+}
+
+/// The last attempts that this node leaves to its peers.
+#[derive(Debug, Default)]
+pub(super) struct LastRetries(VecDeque<Retry>);
+
+impl LastRetries {
+    pub(super) fn moved(&mut self, job: Arc<JobSpec>, due_at: Instant) {
+        self.0.truncate(LAST_RETRIES_MAX - 1);
+        self.0.push_front(Retry { job, until: due_at + LAST_RETRY_WAIT, is_released: false });
+    }
+
+    /// Returns `true` if a claim may return one of the jobs, and must therefore start none.
+    pub(super) fn is_near(&self, now: Instant) -> bool {
+        self.0.iter().any(|it| now < it.until && it.until <= now + 2 * LAST_RETRY_WAIT)
+    }
+
+    /// Returns `true` if a job that this node has claimed must be released.
+    pub(super) fn refuse(&mut self, now: Instant, job: &JobSpec) -> bool {
+        let Some(retry) = self.0.iter_mut().find(|it| it.job.id == job.id && now < it.until) else {
+            return false;
+        };
+        // An operator can make a job due early, which must not cause a long exclusion.
+        (retry.until, retry.is_released) = (retry.until.min(now + LAST_RETRY_WAIT), true);
+        true
+    }
+
+    /// Returns the jobs that claims skip.
+    pub(super) fn excluded(&self) -> impl Iterator<Item = Excluded> {
+        self.released().map(|it| Excluded::Kind(it.job.tenant.clone(), it.job.handler.clone()))
+    }
+
+    /// Notes a success. Returns `true` if it ends an exclusion.
+    pub(super) fn succeeded(&mut self, job: &JobSpec) -> bool {
+        self.forget(|it| it.job.handler == job.handler && it.job.tenant == job.tenant)
+    }
+
+    /// Returns `true` if an exclusion has ended.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
+        self.forget(|it| it.until <= now)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.released().map(|it| it.until).min()
+    }
+
+    fn released(&self) -> impl Iterator<Item = &Retry> {
+        self.0.iter().filter(|it| it.is_released)
+    }
+
+    fn forget(&mut self, is_over: impl Fn(&Retry) -> bool) -> bool {
+        let ends_exclusion = self.released().any(&is_over);
+        self.0.retain(|it| !is_over(it));
+        ends_exclusion
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::deque::fixtures::{at_ms, job};
+
+    #[test]
+    fn released_retry_excludes_its_kind_until_the_wait_ends_or_a_job_succeeds() {
+        for succeeds in [true, false] {
+            let (mut it, moved, other) = (LastRetries::default(), job(1).spec, job(2).spec);
+            it.moved(moved.clone(), at_ms(8_000));
+            assert_eq!([0, 7_999, 10_500].map(|ms| it.is_near(at_ms(ms))), [false, true, false]);
+            assert_eq!((it.refuse(at_ms(8_000), &other), it.excluded().count()), (false, 0));
+            assert_eq!((it.refuse(at_ms(8_000), &moved), it.excluded().count()), (true, 1));
+            assert_eq!(it.poll_timeout(), Some(at_ms(10_500)));
+            assert!(if succeeds { it.succeeded(&other) } else { it.handle_timeout(at_ms(10_500)) });
+            assert_eq!((it.excluded().count(), it.poll_timeout()), (0, None));
+        }
+    }
+}
