@@ -594,7 +594,7 @@ pub const WATCHES_MAX: usize = 1 << 14;
 /// The maximum number of processes that watch one job in a term. Further ones find it by polling.
 pub const WATCHERS_MAX: usize = 16;
 
-/// How long a node puts off a watch while its awaited jobs finish locally. A short job is done by then.
+/// How long a watch is put off if the outcome is likely to arrive without it. A short job is done by then.
 pub const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.

@@ -98,10 +98,10 @@ impl Carrier for Relay {
             }
             // Polling makes up for a hint that finds a full mailbox.
             Effect::Body(from, body) => {
-                drop(self.recipients.relayed.try_send(Relayed { from, body }))
+                drop(self.recipients.relayed.try_send(Relayed { from, body }));
             }
             Effect::Watched(by, jobs) => {
-                drop(self.recipients.watched.try_send(Watched { by, jobs }))
+                drop(self.recipients.watched.try_send(Watched { by, jobs }));
             }
             Effect::Payload(from, service, bytes) => {
                 if let Some((parcels, ..)) = self.recipients.services.0.get(&service) {

@@ -81,8 +81,9 @@ pub const REWRITE_BYTES_MAX: u64 = 128 << 20;
 pub const CONNECTIONS_MAX: usize = 8;
 
 /// Notices and notifications that a connection buffers for its owner. Further ones are dropped.
+/// Notifications may fill only half of the buffer.
 #[cfg(feature = "postgres")]
-pub const SERVER_MESSAGES_MAX: usize = 256;
+pub const SERVER_MESSAGES_MAX: usize = 512;
 
 /// How long one address of a PostgreSQL server has to complete a login, unless `connect_timeout` is set.
 #[cfg(feature = "postgres")]

@@ -154,6 +154,8 @@ pub struct Outcomes {
     has_hints: bool,
     /// Until when a client relies on its watches, because one was answered.
     hinted_until: Instant,
+    /// The job of the last [`Input::AwaitOwn`].
+    last_own: Option<JobId>,
     /// `None` unless this process watches its jobs.
     watches: Option<OwnWatches>,
     watchers: Watchers,
@@ -200,6 +202,7 @@ impl Outcomes {
             early: EarlyLookups::default(),
             has_hints: true,
             hinted_until: Instant::ZERO,
+            last_own: None,
             watches: None,
             watchers: Watchers::default(),
             ends_here: false,
@@ -219,9 +222,9 @@ impl Outcomes {
         }
     }
 
-    fn watch(&mut self, now: Instant, job: JobId, may_end_here: bool) {
+    fn watch(&mut self, now: Instant, job: JobId, is_put_off: bool) {
         if let Some(watches) = &mut self.watches {
-            watches.add(now, job, may_end_here);
+            watches.add(now, job, is_put_off);
         }
         self.send_watches(now);
     }
@@ -289,8 +292,10 @@ impl Outcomes {
         self.waiting_count += 1;
         self.late.extend(self.looking.then_some(waiter));
         self.to_look_up.add_turn(job);
-        self.watch(now, job, false);
-        if now < self.hinted_until {
+        // Concurrent callers share their lookups, and the pacing of hints would limit their rate.
+        let overlaps = self.last_own.replace(job).is_some_and(|it| self.waiting.contains_key(&it));
+        self.watch(now, job, overlaps);
+        if now < self.hinted_until && !overlaps {
             self.early.add(now + EARLY_LOOKUP_TICK, job);
         } else {
             self.pace.add(now, job, handler);
@@ -439,6 +444,7 @@ impl Machine for Outcomes {
             Input::Cancelled(cancelled) => self.cancelled(cancelled),
             Input::EndedElsewhere(jobs) => {
                 self.hinted_until = now + WATCH_TERM;
+                jobs.iter().for_each(|job| self.pace.mark_asked(*job));
                 self.may_have_ended(jobs);
             }
             Input::Watched(watcher, jobs) => self.watched(now, watcher, jobs),

@@ -170,13 +170,17 @@ impl StoreRoute {
             peers.extend(self.senders.keys().cloned());
             return self.effects.extend(peers.into_iter().map(Effect::Lost));
         };
+        // A receiver that listens does not poll, so even a sender behind a pooler must notify it.
+        for peer in peers {
+            self.notifier.push(Some(peer), Hint::Parcels);
+        }
         // More may be waiting if the batch had no room for an empty parcel.
         let sizes = parcels.iter().map(|it| it.payload.len()).chain([0]);
         self.is_expecting |= batch_len(sizes) <= parcels.len();
         for StoredParcel { from, to, payload } in parcels {
             match (codec::decode::<Contents, { 2 * PARCEL_BYTES_MAX }>(&payload), to == self.me) {
                 (Ok(Contents::Body(body)), true) => {
-                    self.effects.push_back(Effect::Body(from, body))
+                    self.effects.push_back(Effect::Body(from, body));
                 }
                 (Ok(Contents::Payload(service, bytes)), true) => {
                     self.active_at = Some(now);
@@ -213,7 +217,7 @@ impl Machine for StoreRoute {
                 self.hint(Some(to), Hint::Nudge(priority, due_in_ms));
             }
             Input::Body(to, Body::Cancelled) if self.is_listening => {
-                self.hint(Some(to), Hint::Cancelled)
+                self.hint(Some(to), Hint::Cancelled);
             }
             Input::Body(to, body) if self.has_room(0) => self.post(to, &Contents::Body(body)),
             Input::Body(..) => {}
@@ -234,10 +238,10 @@ impl Machine for StoreRoute {
             Input::Hinted(from, _) if from == self.me => {}
             Input::Hinted(_, Hint::Parcels) => self.is_expecting = true,
             Input::Hinted(from, Hint::Watch(jobs)) => {
-                self.effects.push_back(Effect::Watched(from, jobs))
+                self.effects.push_back(Effect::Watched(from, jobs));
             }
             Input::Hinted(from, hint) => {
-                self.effects.extend(as_body(hint).map(|body| Effect::Body(from, body)))
+                self.effects.extend(as_body(hint).map(|body| Effect::Body(from, body)));
             }
             Input::Notified => self.notifier.sent(),
             Input::Swapped(response) => self.swapped(now, response),

@@ -83,7 +83,7 @@ fn merge(queued: &mut Hint, new: &Hint) -> bool {
             }
             has_room
         }
-        (Hint::Cancelled, Hint::Cancelled) => true,
+        (Hint::Cancelled, Hint::Cancelled) | (Hint::Parcels, Hint::Parcels) => true,
         _ => false,
     }
 }

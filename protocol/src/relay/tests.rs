@@ -16,15 +16,16 @@ fn payload(to: &str, is_live: bool, bytes: Vec<u8>) -> Input {
     Input::Payload { to: node(to), is_live, service: SERVICE, bytes }
 }
 
-/// Answers the swaps of `end`, and returns its other effects.
+/// Answers the requests of `end`, and returns its other effects.
 fn run(end: &mut StoreRoute, table: &mut JobTable, ms: u64) -> Vec<Effect> {
     let mut effects = Vec::new();
     end.handle_timeout(at_ms(ms));
     while let Some(effect) = end.poll_effect() {
         match effect {
             Effect::Swap(swap) => {
-                end.handle(at_ms(ms), Input::Swapped(table.apply(StoreTime::at(ms), &swap)))
+                end.handle(at_ms(ms), Input::Swapped(table.apply(StoreTime::at(ms), &swap)));
             }
+            Effect::Notify(_) => end.handle(at_ms(ms), Input::Notified),
             other => effects.push(other),
         }
     }
@@ -79,6 +80,19 @@ fn unknown_node_gets_only_replies() {
     b.handle(at_ms(2), payload("a", false, vec![2]));
     assert_eq!(run(&mut b, &mut table, 2), []);
     assert_eq!(run(&mut a, &mut table, 10), [Effect::Payload(node("b"), SERVICE, vec![2])]);
+}
+
+#[test]
+fn parcels_are_announced_after_their_commit() {
+    for is_listening in [false, true] {
+        let mut a = end("a", false);
+        a.handle(at_ms(0), Input::Listening(is_listening));
+        a.handle(at_ms(0), payload("b", true, vec![1]));
+        assert!(matches!([a.poll_effect(), a.poll_effect()], [Some(Effect::Swap(_)), None]));
+        a.handle(at_ms(1), Input::Swapped(Ok(Vec::new())));
+        let hints = vec![(Some(node("b")), Hint::Parcels)];
+        assert_eq!(a.poll_effect(), Some(Effect::Notify(SendHints { from: node("a"), hints })));
+    }
 }
 
 #[test]

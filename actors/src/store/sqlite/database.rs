@@ -157,6 +157,12 @@ impl Database {
         newest.and_then(|mut newest| newest.query_row([], |row| row.get(0))).map_err(error)
     }
 
+    /// Returns whether a query finds a row, outside any batch.
+    pub(super) fn exists(&self, sql: &str) -> rusqlite::Result<bool> {
+        self.turns.resume();
+        self.connection.prepare_cached(sql)?.exists([])
+    }
+
     /// Does what `batch` asks in one transaction that may write.
     pub(super) fn write(&self, batch: &mut Batch) {
         let begin = || {

@@ -81,6 +81,7 @@ use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
 use meshwork_protocol::limits::ANNOUNCE_EVERY;
 use meshwork_protocol::machine::Machine;
+use meshwork_protocol::store::Request;
 use meshwork_protocol::store::batch::{Batch, Batcher, Effect, Input};
 use meshwork_protocol::time::Instant;
 
@@ -300,7 +301,8 @@ impl<O: Operation> Handler<Call<O>> for SqliteStore {
         // A mailbox is drained to its end before a turn that was notified runs: so lease operations
         // behind a crowd are seen in time, and a flood has commits between its requests.
         self.input(Input::Arriving, ctx);
-        Parked { operation, batcher: self.batcher.clone() }
+        let idle_response = self.database.as_ref().and_then(|it| operation.idle_response(it));
+        Parked { operation, idle_response, batcher: self.batcher.clone() }
     }
 }
 
@@ -313,13 +315,20 @@ impl Handler<Close> for SqliteStore {
 }
 
 /// A request that is answered once it has been committed.
-pub struct Parked<O> {
+pub struct Parked<O: Request> {
     operation: O,
+    idle_response: Option<O::Response>,
     batcher: SharedBatcher,
 }
 
 impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for Parked<O> {
     fn handle(self, ctx: &mut FairContext<SqliteStore>, caller: Option<OneshotSender<Reply<O>>>) {
+        if let Some(response) = self.idle_response {
+            if let Some(caller) = caller {
+                let _ = caller.send(Ok(response));
+            }
+            return;
+        }
         let (precedence, units) = (O::PRECEDENCE, self.operation.units());
         let request: Box<dyn Pending> = Box::new(Waiting::new(self.operation, caller));
         let mut batcher = lock(&self.batcher);

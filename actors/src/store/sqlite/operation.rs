@@ -4,7 +4,7 @@ use actix::dev::OneshotSender;
 pub(super) use meshwork_protocol::store::batch::Precedence;
 use meshwork_protocol::store::{Request, StoreError, StoreResult};
 
-use super::database::{Pending, Tx};
+use super::database::{Database, Pending, Tx};
 
 /// A request to the database.
 pub(super) trait Operation: Request {
@@ -19,6 +19,11 @@ pub(super) trait Operation: Request {
     /// Whether the request has to see the jobs that applications have committed to the inbox.
     fn follows_inbox(&self) -> bool {
         false
+    }
+
+    /// Returns the response of a poll that has nothing to do, which then takes no write lock.
+    fn idle_response(&self, _: &Database) -> Option<Self::Response> {
+        None
     }
 
     /// Does it. An error undoes it; it may be done again in another transaction.

@@ -6,9 +6,10 @@ use meshwork_protocol::store::relay::{SendHints, StoredParcel, SwapParcels, batc
 use rusqlite::Row;
 
 use super::columns::{name, number};
-use super::database::Tx;
+use super::database::{Database, Tx};
 use super::operation::{Operation, Precedence, Reply};
 
+const ANY: &str = "SELECT 1 FROM meshwork_parcels LIMIT 1";
 const EXPIRE: &str = "DELETE FROM meshwork_parcels WHERE abs(?1 - at_ms) >= ?2";
 const POST: &str = "INSERT INTO meshwork_parcels VALUES (?1, ?2, ?3, ?4, ?5)";
 const FIND: &str = "
@@ -35,6 +36,10 @@ impl Operation for SwapParcels {
 
     fn units(&self) -> usize {
         1 + self.outgoing.iter().map(|it| 1 + it.1.len() / 1_024).sum::<usize>()
+    }
+
+    fn idle_response(&self, database: &Database) -> Option<Vec<StoredParcel>> {
+        (self.outgoing.is_empty() && matches!(database.exists(ANY), Ok(false))).then(Vec::new)
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {

@@ -1,4 +1,4 @@
-//! Times the first lookups of the jobs that a client has just enqueued, while it receives no hints.
+//! Times the first lookups of the jobs that a client has just enqueued, unless it relies on hints.
 //!
 //! Each handler has a delay for its first lookup. The delay shrinks a little if that lookup finds the
 //! outcome and grows by more if it does not, so it settles where about four of five succeed. A few more
@@ -63,11 +63,18 @@ impl Pace {
     pub(super) fn pop(&mut self, now: Instant) -> Option<JobId> {
         self.next_deadline().filter(|at| *at <= now)?;
         let (_, job) = self.due.pop_first()?;
-        self.jobs.entry(job).and_modify(|it| it.is_asked = true);
+        self.mark_asked(job);
         Some(job)
     }
 
-    /// Returns those jobs of a lookup that have come from [`pop`](Self::pop).
+    /// Learns from the next lookup of `job`. After a hint, that shortens a delay which was too long.
+    pub(super) fn mark_asked(&mut self, job: JobId) {
+        if let Some(paced) = self.jobs.get_mut(&job) {
+            paced.is_asked = true;
+        }
+    }
+
+    /// Returns those jobs of a lookup that are [marked](Self::mark_asked).
     pub(super) fn among(&self, asked: &[JobId]) -> Vec<JobId> {
         asked
             .iter()

@@ -21,8 +21,8 @@ pub(super) struct OwnWatches {
 }
 
 impl OwnWatches {
-    pub(super) fn add(&mut self, now: Instant, job: JobId, may_end_here: bool) {
-        let at = if may_end_here { now + WATCH_DELAY } else { now };
+    pub(super) fn add(&mut self, now: Instant, job: JobId, is_put_off: bool) {
+        let at = if is_put_off { now + WATCH_DELAY } else { now };
         self.due_at = Some(self.due_at.map_or(at, |due_at| due_at.min(at)));
         self.jobs.push(job);
     }
@@ -123,6 +123,20 @@ mod tests {
             hints(&mut it) == [Effect::Relay(None, Hint::Watch(vec![job]))]
         };
         assert_eq!((0..90).filter(is_watched).collect::<Vec<_>>(), [5, 25, 45]);
+    }
+
+    #[test]
+    fn concurrent_caller_polls_before_it_watches() {
+        let (mut it, job) = (Outcomes::without_hints(node("client"), at_ms(0)), spec(2).id);
+        it.set_watching(true);
+        it.handle(at_ms(0), Input::EndedElsewhere(vec![spec(3).id]));
+        it.handle(at_ms(0), Input::AwaitOwn { waiter: WaiterId(1), job: spec(1).id, handler: "h" });
+        it.handle(at_ms(0), Input::AwaitOwn { waiter: WaiterId(2), job, handler: "h" });
+        assert_eq!(hints(&mut it), [Effect::Relay(None, Hint::Watch(vec![spec(1).id]))]);
+        it.handle_timeout(at_ms(4));
+        assert!(matches!(it.poll_effect(), Some(Effect::LookUp { jobs }) if jobs.contains(&job)));
+        it.handle_timeout(at_ms(10));
+        assert_eq!(hints(&mut it), [Effect::Relay(None, Hint::Watch(vec![job]))]);
     }
 
     #[test]

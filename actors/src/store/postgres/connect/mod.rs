@@ -64,6 +64,9 @@ pub(super) async fn connect(options: &PostgresOptions) -> Result<Connection, Fai
     actix_rt::spawn(async move {
         while let Some(message) = poll_fn(|cx| driver.poll_message(cx)).await {
             match message {
+                // Hints must not crowd out the warning that a commit has not reached the standbys.
+                Ok(AsyncMessage::Notification(_))
+                    if sender.capacity() <= SERVER_MESSAGES_MAX / 2 => {}
                 Ok(message) => drop(sender.try_send(message)),
                 Err(error) => {
                     tracing::debug!(error = explain(&error), "a database connection ended");

@@ -1,5 +1,6 @@
 -- Executes `SwapParcels`. The table holds only the traffic in flight, so it is read in full.
--- A locked row is being taken by its other node.
+-- A locked row is being taken by its other node. The sender notifies the receivers afterwards, because a
+-- notification from here would hold a server-wide lock until this commit is flushed.
 CREATE OR REPLACE FUNCTION meshwork.swap_parcels(
     me text, first_nth bigint, targets text[], outgoing bytea[], OUT senders text[], OUT receivers text[], OUT payloads bytea[]
 ) LANGUAGE plpgsql SET jit = off AS $$
@@ -22,7 +23,5 @@ BEGIN
     IF cardinality(targets) > 0 THEN
         INSERT INTO meshwork.parcels (sender, nth, receiver, at_ms, payload)
         SELECT me, first_nth + u.nth - 1, u.target, now_ms, u.payload FROM unnest(targets, outgoing) WITH ORDINALITY u(target, payload, nth);
-        -- The server drops repeats of a notification within a transaction.
-        PERFORM pg_notify('meshwork', concat_ws(' ', u.target, 'hint', me, 'parcels')) FROM unnest(targets) u(target);
     END IF;
 END $$;
