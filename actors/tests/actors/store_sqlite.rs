@@ -445,7 +445,8 @@ async fn a_lease_outlives_the_process_and_tokens_go_on() {
         handlers: handlers(),
         term: None,
     };
-    let expected = Registered { generation: Generation(2), requeued: vec![id(1)], dead: vec![] };
+    let expected =
+        Registered { generation: Generation(2), requeued: vec![id(1)], begun: 0, dead: vec![] };
     assert_eq!(ask(&store, register).await, Ok(expected));
     assert_eq!(brief(&claim_due(&store, &owner("a", 2), 1).await), [(id(1), 3, 1)]);
     drop(store);

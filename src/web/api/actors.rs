@@ -128,7 +128,12 @@ pub(super) async fn replace(call: Call) -> Reply {
 pub(super) async fn delete(call: Call) -> Reply {
     let ((tenant, address), expected) = (target(&call)?, version(&call.query)?);
     call.page.admin().delete_actor(&tenant, &address, expected).await.map_err(refusal)?;
-    call.changed(expected != ActorVersion::NONE, format!("actor {address:?} was deleted"))
+    let (has_changed, done) =
+        (expected != ActorVersion::NONE, format!("actor {address:?} was deleted"));
+    if has_changed {
+        call.page.mark_job(done.clone());
+    }
+    call.confirm(has_changed, done)
 }
 
 pub(super) async fn singletons(Call { page, .. }: Call) -> Reply {

@@ -50,10 +50,15 @@ impl Call {
 
     /// Responds to an idempotent change, which `done` describes.
     pub(super) fn changed(&self, has_changed: bool, done: impl Display) -> Reply {
-        self.page.changed();
         if has_changed {
             self.page.mark(done.to_string());
         }
+        self.confirm(has_changed, done)
+    }
+
+    /// Like [`changed`](Self::changed), but leaves the mark on the charts to the caller.
+    pub(super) fn confirm(&self, has_changed: bool, done: impl Display) -> Reply {
+        self.page.changed();
         let note = if has_changed { "" } else { " (no change)" };
         ok(Redacted::public(json!({ "done": format!("{done}{note}"), "changed": has_changed })))
     }

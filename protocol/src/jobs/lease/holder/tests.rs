@@ -17,7 +17,7 @@ fn me(generation: u64) -> Owner {
 }
 
 fn registered(generation: u64) -> Registered {
-    Registered { generation: Generation(generation), requeued: vec![], dead: vec![] }
+    Registered { generation: Generation(generation), requeued: vec![], begun: 0, dead: vec![] }
 }
 
 /// A holder of generation 3, registered at 0, whose first listing of leases is on its way.
@@ -107,7 +107,7 @@ fn a_generation_is_dropped_whole_before_the_next_is_registered() {
     assert_eq!(own(&mut holder), [], "once");
     let answer = Registered { requeued: vec![id(1)], dead: vec![id(2)], ..registered(4) };
     holder.handle(at_ms(6_500), Input::Registered(Ok(answer)));
-    let requeued = Effect::Requeued { by: me(4), jobs: vec![id(1)], dead: vec![id(2)] };
+    let requeued = Effect::Requeued { by: me(4), jobs: vec![id(1)], begun: 0, dead: vec![id(2)] };
     assert_eq!(
         own(&mut holder),
         [deadline(4, 20_235), requeued, Effect::GenerationChanged(Generation(4))],
@@ -203,7 +203,7 @@ fn the_mesh_asks_for_a_newer_generation_only_while_one_is_held() {
 fn what_the_first_registration_requeued_is_told() {
     let answer = Registered { requeued: vec![id(7)], ..registered(3) };
     let mut holder = LeaseHolder::new(config(), node("me"), answer, at_ms(0), 1, at_ms(0));
-    let requeued = Effect::Requeued { by: me(3), jobs: vec![id(7)], dead: vec![] };
+    let requeued = Effect::Requeued { by: me(3), jobs: vec![id(7)], begun: 0, dead: vec![] };
     assert_eq!(effects(&mut holder), [requeued]);
 }
 

@@ -144,8 +144,12 @@ pub(super) async fn each_registration_has_a_greater_generation(t: Subject) {
     };
     for (at_least, generation) in [(0, 1), (0, 2), (2, 3), (90, 90), (90, 91), (5, 92)] {
         let registered = ask(&t.store, register(at_least)).await.unwrap();
-        let expected =
-            Registered { generation: Generation(generation), requeued: vec![], dead: vec![] };
+        let expected = Registered {
+            generation: Generation(generation),
+            requeued: vec![],
+            begun: 0,
+            dead: vec![],
+        };
         assert_eq!(registered, expected);
     }
     let lease = LeaseRow {
@@ -178,7 +182,12 @@ pub(super) async fn registering_reaps_the_older_generation(t: Subject) {
     };
     assert_eq!(
         ask(&t.store, register).await,
-        Ok(Registered { generation: Generation(2), requeued: vec![id(1), id(2)], dead: vec![] })
+        Ok(Registered {
+            generation: Generation(2),
+            requeued: vec![id(1), id(2)],
+            begun: 1,
+            dead: vec![]
+        })
     );
     assert_eq!(
         ask(&t.store, Renew { owner: a1.clone() }).await,
