@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, Table};
-use meshwork::TenantMetrics;
 use meshwork::control::ndjson::to_line;
 use meshwork::control::protocol::{Request, Response, Status};
+use meshwork::{AttentionKind, TenantMetrics, Urgency};
 use meshwork_protocol::overview::attention::HALT_REMEDY;
 
 use crate::cli::args::StatusArgs;
@@ -103,6 +103,7 @@ fn table(status: &Status) -> String {
         let rows = rows.collect::<Vec<_>>().join(", ");
         text.push_str(&format!("halted flows: {rows}\n{HALT_REMEDY}\n\n"));
     }
+    text.push_str(&attention(status));
     for scope in &status.quarantined {
         let tenant =
             scope.tenant.as_ref().map(|it| format!(" for tenant {it}")).unwrap_or_default();
@@ -123,6 +124,23 @@ fn table(status: &Status) -> String {
         values.set_cell_alignment(CellAlignment::Right);
     }
     push(&mut text, &counters);
+    text
+}
+
+/// Returns a paragraph for each problem, except for the kinds that have exact counts of their own.
+fn attention(status: &Status) -> String {
+    let Some(problems) = &status.attention else {
+        return "needs attention: not known yet\n\n".into();
+    };
+    let counted = [AttentionKind::Unserved, AttentionKind::HaltedFlow].map(AttentionKind::name);
+    let mut text = String::new();
+    for it in problems.iter().filter(|it| !counted.contains(&it.kind.as_str())) {
+        let note = if it.severity == Urgency::Critical { " (critical)" } else { "" };
+        text.push_str(&format!(
+            "needs attention{note}: {}\n\n",
+            it.message.replace(char::is_control, " ")
+        ));
+    }
     text
 }
 
@@ -230,6 +248,11 @@ mod tests {
             store: Some(BTreeMap::from([("queued".into(), 0), ("running".into(), 4)])),
             unserved: BTreeMap::from([("archive".into(), 3)]),
             halted: BTreeMap::new(),
+            attention: Some(vec![meshwork::control::protocol::Problem {
+                kind: "stuck_job".into(),
+                severity: Urgency::Critical,
+                message: "two\nlines".into(),
+            }]),
             quarantined: Vec::new(),
             tenants: vec![acme],
         };
@@ -250,6 +273,8 @@ mod tests {
                 "store: 4 running",
                 "",
                 "jobs whose handler or queue no node serves: archive (3)",
+                "",
+                "needs attention (critical): two lines",
                 "",
                 " tenant  attempts  shed  avg queued ms  max queued ms  avg delay ms  max delay ms  busy ms  max poll ms  max debt ms  polls/wake",
                 " acme           7     0            1.2            0.0           0.0           0.0     34.0          0.0          0.0        0.00",

@@ -27,6 +27,9 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
+            if holder.is_absent(&self.store.call(Leases).await?) {
+                holder.dismissed = holder.token;
+            }
             if holder == before {
                 return Ok(old.record.map(|_| false));
             }

@@ -9,14 +9,16 @@ use std::collections::BTreeMap;
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::durable::roster::limits::{ACTORS_STEP, BYTES_STEP, SINGLETONS_MAX};
 use meshwork_protocol::id::{HandlerName, QueueName, Tenant};
-use meshwork_protocol::overview::actors::{add_singletons, add_unreadable, find_unreadable};
+use meshwork_protocol::overview::actors::{add_singletons, add_unreadable};
 use meshwork_protocol::overview::count::{Budget, Count, Findings};
 use meshwork_protocol::overview::sample::{cells, landmarks, recent};
+use meshwork_protocol::overview::stuck;
 use meshwork_protocol::store::census::{
     LANES_MAX, Lane, ListLanes, Part, ReadBasis, SampleArrivals, SampleJobs, Sampled, ScanJobs,
 };
 use meshwork_protocol::store::roster::{ListKeys, ReadActors, after};
-use meshwork_protocol::store::{HandlersOf, StoreResult};
+use meshwork_protocol::store::stuck::Suspect;
+use meshwork_protocol::store::{Describe, HandlersOf, Leases, ReadJob, ReadWaits, StoreResult};
 
 use super::messages::{StoreHandle, StoreRequest};
 
@@ -36,9 +38,9 @@ pub async fn take_census(
 ) -> StoreResult<Findings> {
     // This goes first, because it waits for the jobs in SQLite's inbox.
     let lanes = lanes(store).await?;
-    let mut unreadable = BTreeMap::new();
-    for request in find_unreadable(budget, &lanes) {
-        unreadable.extend(store.call(request).await?);
+    let mut suspects = Vec::new();
+    for request in stuck::requests(budget, &lanes) {
+        suspects.extend(store.call(request).await?);
     }
     let basis = store.call(ReadBasis).await?;
     let mut sets = Vec::new();
@@ -64,9 +66,39 @@ pub async fn take_census(
         }
     }
     let mut findings = count.finish(&sets, paused, known);
-    add_unreadable(&mut findings, &unreadable);
-    add_singletons(&mut findings, &read_singletons(store).await?);
+    add_unreadable(&mut findings, &suspects);
+    examine(store, &mut findings, &suspects).await?;
+    let singletons = read_singletons(store).await?;
+    if !singletons.is_empty() {
+        add_singletons(&mut findings, &singletons, &store.call(Leases).await?);
+    }
     Ok(findings)
+}
+
+/// Reads a few of the suspects closely, and adds those that are stuck.
+async fn examine(
+    store: &StoreHandle,
+    findings: &mut Findings,
+    suspects: &[Suspect],
+) -> StoreResult<()> {
+    for job in stuck::failing(suspects) {
+        if let Some(record) = unless_damaged(store.call(ReadJob { job }).await)? {
+            stuck::add_failing(findings, &record);
+        }
+    }
+    let jobs = stuck::behind(suspects);
+    if !jobs.is_empty() {
+        let fronts = stuck::fronts(unless_damaged(store.call(ReadWaits { jobs }).await)?);
+        for front in unless_damaged(store.call(Describe::Jobs(fronts)).await)? {
+            stuck::add_blocking(findings, front);
+        }
+    }
+    Ok(())
+}
+
+/// Keeps one job that cannot be read from failing every census.
+fn unless_damaged<T: Default>(read: StoreResult<T>) -> StoreResult<T> {
+    read.or_else(|error| if error.is_retryable() { Err(error) } else { Ok(T::default()) })
 }
 
 /// Reads the records of the singletons, by name. A damaged record is skipped.

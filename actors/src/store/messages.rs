@@ -23,11 +23,12 @@ use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
 use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
-use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
+use meshwork_protocol::store::roster::{ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::stuck::FindStuck;
 use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{

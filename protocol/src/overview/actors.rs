@@ -1,40 +1,25 @@
 //! Reports the actors whose state no node can read, and the singletons that do not stay up.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::attention::{Attention, AttentionKind, ITEMS_MAX, Urgency};
-use super::count::{Budget, Findings};
+use super::count::Findings;
+use super::limits::ABSENT_AFTER_MS;
 use super::words::{counted, span};
-use crate::durable::roster::limits::{BUDGET_PER_STUCK_ROW, STUCK_DEPTH_MIN};
-use crate::durable::{Holder, UNREADABLE, type_of};
-use crate::store::census::{LANES_MAX, Lane};
-use crate::store::limits::UNREADABLE_STATE_DELAY;
-use crate::store::roster::{FindStuck, Position};
+use crate::durable::{Holder, type_of};
+use crate::store::LeaseRow;
+use crate::store::stuck::Suspect;
 
-/// Returns the requests that find the first messages of the actors with an unreadable state.
-pub fn find_unreadable(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
-    let rows = budget.total / BUDGET_PER_STUCK_ROW;
-    let lanes: Vec<_> = lanes.iter().filter(|it| it.has_queued || it.has_later).cloned().collect();
-    let depth = (rows / 2 / lanes.len().max(1)).max(STUCK_DEPTH_MIN);
-    let request = |nth: usize| FindStuck {
-        text: UNREADABLE,
-        backoff: UNREADABLE_STATE_DELAY,
-        lanes: lanes.chunks(LANES_MAX).nth(nth).unwrap_or_default().to_vec(),
-        depth,
-        held_max: if nth == 0 { rows } else { 0 },
-    };
-    (0..lanes.len().div_ceil(LANES_MAX).max(1)).map(request).collect()
-}
-
-/// Adds one item for each type of the actors that [`find_unreadable`] has found.
-pub fn add_unreadable(findings: &mut Findings, errors: &BTreeMap<Position, Arc<str>>) {
+/// Adds one item for each type of the actors whose first messages show an unreadable state.
+pub fn add_unreadable(findings: &mut Findings, suspects: &[Suspect]) {
+    let errors: BTreeMap<_, _> =
+        suspects.iter().filter_map(|it| it.key.as_ref().zip(it.error.as_ref())).collect();
+    findings.unreadable_actors = errors.len() as u64;
     let mut types = BTreeMap::new();
     for ((tenant, address), error) in errors {
         types.entry(type_of(address)).or_insert((0, tenant, error)).0 += 1;
     }
-    findings.unreadable_actors = errors.len() as u64;
     for (name, (actors, tenant, error)) in types.into_iter().take(ITEMS_MAX) {
         // The error comes last, because redaction cuts it off.
         let message = format!(
@@ -47,8 +32,12 @@ pub fn add_unreadable(findings: &mut Findings, errors: &BTreeMap<Position, Arc<s
     }
 }
 
-/// Adds one item for each of the singletons that is halted or keeps failing.
-pub fn add_singletons(findings: &mut Findings, singletons: &[(String, Holder)]) {
+/// Adds one item for each of the singletons that is halted or keeps failing, and notes the absent ones.
+pub fn add_singletons(
+    findings: &mut Findings,
+    singletons: &[(String, Holder)],
+    leases: &[LeaseRow],
+) {
     let now_ms = findings.counted_ms;
     let items = singletons.iter().filter_map(|(name, holder)| {
         let message = trouble(name, holder, now_ms)?;
@@ -57,6 +46,28 @@ pub fn add_singletons(findings: &mut Findings, singletons: &[(String, Holder)]) 
     });
     findings.attention.extend(items.take(ITEMS_MAX));
     findings.cost_max += Duration::from_micros(100) * singletons.len() as u32;
+    let absent = singletons.iter().filter(|(_, holder)| holder.is_absent(leases)).take(ITEMS_MAX);
+    findings.absent = absent.map(|(name, holder)| (name.clone(), (holder.token, now_ms))).collect();
+}
+
+/// Reports the singletons that were absent in the `previous` census too, and have not started since.
+pub fn add_absent(findings: &mut Findings, previous: &BTreeMap<String, (u64, u64)>) {
+    for (name, (token, since_ms)) in &mut findings.absent {
+        let Some(earlier) = previous.get(name).filter(|it| it.0 == *token) else { continue };
+        *since_ms = earlier.1.min(*since_ms);
+        if findings.counted_ms >= *since_ms + ABSENT_AFTER_MS {
+            let message = format!(
+                "No node runs the singleton {name}. Start a node that registers it. If you have removed it, \
+                 run `meshwork singletons {name} --resume`; see docs/RUNBOOK.md#absent-singleton."
+            );
+            let item = Attention::new(AttentionKind::AbsentSingleton, Urgency::Warning, message);
+            findings.attention.push(Attention {
+                actor: Some(name.clone()),
+                since_ms: Some(*since_ms),
+                ..item
+            });
+        }
+    }
 }
 
 fn trouble(name: &str, holder: &Holder, now_ms: u64) -> Option<String> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::figures::{NodeOverview, QueueOverview, StoreOverview, Workload};
 use super::words::{counted, number, span};
-use crate::id::{HandlerName, NodeId, QueueName};
+use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::store::JobStatus;
 use crate::store::mesh_limits::LimitTarget;
 use crate::store::nodes::{NodeState, NodeStatus};
@@ -68,6 +68,14 @@ pub enum AttentionKind {
     UnreadableActor,
     /// A singleton keeps failing, or is halted because its nodes have crashed.
     FailingSingleton,
+    /// A job, flow or message keeps failing, or no node can decode it.
+    StuckJob,
+    /// Jobs wait behind a serial key or an actor whose first job is not about to run.
+    BlockedKey,
+    /// A queue has had due jobs for some time, and none has finished in the last minute.
+    StalledQueue,
+    /// A singleton that has run before is not running on any node.
+    AbsentSingleton,
 }
 
 impl AttentionKind {
@@ -92,6 +100,10 @@ impl AttentionKind {
             Self::HaltedFlow,
             Self::UnreadableActor,
             Self::FailingSingleton,
+            Self::StuckJob,
+            Self::BlockedKey,
+            Self::StalledQueue,
+            Self::AbsentSingleton,
         ])
     }
 
@@ -110,6 +122,10 @@ impl AttentionKind {
             Self::HaltedFlow => "halted_flow",
             Self::UnreadableActor => "unreadable_actor",
             Self::FailingSingleton => "failing_singleton",
+            Self::StuckJob => "stuck_job",
+            Self::BlockedKey => "blocked_key",
+            Self::StalledQueue => "stalled_queue",
+            Self::AbsentSingleton => "absent_singleton",
         }
     }
 }
@@ -148,6 +164,9 @@ pub struct Attention {
     /// The name of the singleton, or of the type of durable actors, concerned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
+    /// A job that shows the problem. There may be more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobId>,
     /// When the problem began or was first seen, in milliseconds since the Unix epoch. The mesh looks
     /// at least once a minute. It is set in every item of an overview.
     pub since_ms: Option<u64>,
@@ -166,6 +185,7 @@ impl Attention {
             schedule,
             limit,
             actor,
+            job: None,
             since_ms: None,
         }
     }

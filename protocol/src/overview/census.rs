@@ -28,6 +28,12 @@ const LIFETIME_PER_COST: u32 = 150;
 /// A cheaper census still lasts this long, because each one costs two commits.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
 
+/// A costlier census still ends after this long, so that problems show within a minute.
+const LIFETIME_PROMPT: Duration = Duration::from_secs(25);
+
+/// Even for that, counting uses at most 4 % of the store's time.
+const LIFETIME_PER_COST_MIN: u32 = 25;
+
 /// Older counts would be of little use to an alert or an autoscaler.
 const LIFETIME_MAX: Duration = Duration::from_secs(120);
 
@@ -66,6 +72,9 @@ pub struct Census {
     /// The number of actors that were found with an unreadable state.
     #[serde(default)]
     pub unreadable_actors: u64,
+    /// The singletons without a node, each with its fencing token and the time when that was first seen.
+    #[serde(default)]
+    pub absent: BTreeMap<String, (u64, u64)>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -104,7 +113,12 @@ impl Census {
         let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
         let has_old_snapshot = findings.oldest_snapshot_ms >= Some(SNAPSHOT_COSTLY_MS);
         let cost = if has_old_snapshot { took } else { took.min(cost_max) };
-        let lifetime = (cost * LIFETIME_PER_COST).clamp(LIFETIME_MIN, LIFETIME_MAX);
+        let prompt = if has_old_snapshot {
+            LIFETIME_MAX
+        } else {
+            LIFETIME_PROMPT.max(cost * LIFETIME_PER_COST_MIN)
+        };
+        let lifetime = (cost * LIFETIME_PER_COST).min(prompt).clamp(LIFETIME_MIN, LIFETIME_MAX);
         queues.sort_by_key(rank);
         let labels = labels(&queues, previous_labels);
         queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
@@ -120,6 +134,7 @@ impl Census {
             labels,
             attention,
             unreadable_actors: findings.unreadable_actors,
+            absent: findings.absent,
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: Some(findings.due),

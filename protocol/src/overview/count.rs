@@ -68,6 +68,8 @@ pub struct Findings {
     pub attention: Vec<Attention>,
     /// The number of actors that were found with an unreadable state.
     pub unreadable_actors: u64,
+    /// The singletons without a node, each with its fencing token and the time when that was first seen.
+    pub absent: BTreeMap<String, (u64, u64)>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -317,6 +319,7 @@ impl Count {
             due: self.due_by_handler(),
             attention: holds.attention(),
             unreadable_actors: 0,
+            absent: BTreeMap::new(),
             size_bytes: self.basis.size_bytes,
             oldest_snapshot_ms: self.basis.oldest_snapshot_ms,
             cost_max: Duration::from_micros(4 * self.rows as u64 + 100 * self.lookups as u64),

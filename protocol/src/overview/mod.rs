@@ -11,8 +11,11 @@ pub mod compose;
 pub mod count;
 mod figures;
 mod holds;
+pub mod limits;
 pub mod linking;
 pub mod sample;
+mod stalls;
+pub mod stuck;
 mod sum;
 #[cfg(test)]
 mod tests;

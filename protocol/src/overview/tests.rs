@@ -179,6 +179,7 @@ fn a_census_lasts_in_proportion_to_its_cost() {
         [lifetime(1, 500), lifetime(100, 500), lifetime(5_000, 5_000)],
         [2_000, 15_000, 120_000]
     );
+    assert_eq!(lifetime(800, 800), 25_000, "a large store shows a problem within a minute");
     assert_eq!(lifetime(5_000, 1), 2_000, "a stall is not a cost");
 
     let held_back = Findings { oldest_snapshot_ms: Some(MINUTE_MS), ..Findings::default() };
@@ -458,4 +459,25 @@ fn unlinked_nodes_are_named_on_both_sides_and_need_no_attention() {
     assert!(apart.attention.is_empty() && apart.link_advice.unwrap().starts_with("Some nodes"));
     assert!(overview("b", 60).link_advice.unwrap().contains("15s on a but 60s on b"));
     assert_eq!(overview("departed", 15).link_advice, None);
+}
+
+#[test]
+fn a_queue_that_stands_still_is_reported_with_its_cause() {
+    let shown = |age_ms: u64, node: NodeStatus, is_paused: bool| {
+        let mut facts = facts(vec![node], 1);
+        Arc::make_mut(facts.census.as_mut().unwrap()).queues[0].oldest_due_age_ms = Some(age_ms);
+        facts.paused.extend(is_paused.then(|| (queue("mail", 0).queue, NOW_MS)));
+        let items = compose(&facts, &Viewpoint::default()).attention;
+        items.into_iter().find(|it| it.kind == AttentionKind::StalledQueue).map(|it| it.message)
+    };
+    let idle = || node("a", 0.0, 0.0);
+    for (slots, running, cause) in
+        [(0, 0, "No node has a slot"), (4, 4, "4 slots"), (4, 1, "are free")]
+    {
+        let message = shown(30_000, NodeStatus { slots, running, ..idle() }, false).unwrap();
+        assert!(message.contains(cause), "{message}");
+    }
+    assert_eq!(shown(29_999, idle(), false), None);
+    assert_eq!(shown(30_000, idle(), true), None);
+    assert_eq!(shown(30_000, node("a", 0.1, 0.0), false), None);
 }

@@ -154,7 +154,7 @@ classify! { SingletonStatus:
 }
 
 classify! { Attention:
-    public(kind, severity, queue, handler, node, schedule, limit, actor, since_ms),
+    public(kind, severity, queue, handler, node, schedule, limit, actor, job, since_ms),
     message => error(),
 }
 

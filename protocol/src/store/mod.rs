@@ -48,6 +48,7 @@ pub mod schedules;
 pub mod search;
 pub mod status;
 pub mod steps;
+pub mod stuck;
 mod table;
 pub mod trace;
 pub mod turns;

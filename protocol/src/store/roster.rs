@@ -2,10 +2,7 @@
 //! touches a bounded number of rows.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
-use super::census::Lane;
 use super::requests::Request;
 use super::turns::{State, StateKey};
 use crate::id::{HandlerName, JobId};
@@ -110,26 +107,4 @@ pub struct TimerRow {
     pub handler: HandlerName,
     /// The timer's [due time](super::hosting::Timer::due), converted to the wall clock.
     pub due_ms: u64,
-}
-
-/// Finds the jobs with a serial key that keep being retried with a certain error.
-///
-/// Such a job is in a short backoff, queued or claimed. All three are read from one snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FindStuck {
-    /// A part of the error.
-    pub text: &'static str,
-    /// The longest backoff.
-    pub backoff: Duration,
-    /// The lanes whose waiting jobs are read.
-    pub lanes: Vec<Lane>,
-    /// The most queued jobs to read in each lane, and the most that are due within `backoff`.
-    pub depth: usize,
-    /// The most claimed and running jobs to read, whatever their lane.
-    pub held_max: usize,
-}
-
-impl Request for FindStuck {
-    /// The tenant, serial key and error of each job, in no particular order.
-    type Response = Vec<(Position, Arc<str>)>;
 }

@@ -39,6 +39,7 @@ mod sets;
 mod simulated;
 mod step_list;
 mod steps;
+mod stuck;
 mod trace;
 mod turns;
 mod unwinding;

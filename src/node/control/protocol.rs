@@ -223,12 +223,23 @@ pub struct Status {
     /// The number of halted flows for each handler that has any.
     #[serde(default)]
     pub halted: BTreeMap<String, u64>,
+    /// What needs attention in the whole mesh, or `None` if that is not known yet.
+    #[serde(default)]
+    pub attention: Option<Vec<Problem>>,
     /// The jobs that this node leaves to its peers, because they fail here.
     #[serde(default)]
     pub quarantined: Vec<JobScope>,
     /// The metrics of each tenant, with the heaviest user first.
     #[serde(default)]
     pub tenants: Vec<TenantMetrics>,
+}
+
+/// An item of the overview. Its kind is text, because the node may be newer than the command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub kind: String,
+    pub severity: crate::Urgency,
+    pub message: String,
 }
 
 /// A summary of a keyring. It lists the key ids, never the keys themselves.

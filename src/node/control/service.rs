@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout_at;
 
 use crate::node::control::protocol::{
-    Arrangement, Change, JobNews, JobRequest, Keys, Reloaded, Request, RequestLine, Response,
-    Status,
+    Arrangement, Change, JobNews, JobRequest, Keys, Problem, Reloaded, Request, RequestLine,
+    Response, Status,
 };
 
 /// Job events that wait for a watcher; those beyond are counted.
@@ -150,10 +150,17 @@ impl Service {
             let row = |state: JobState| (state.name().into(), counts.of(state));
             JobState::ALL.into_iter().map(row).collect::<BTreeMap<_, _>>()
         });
-        let (unserved, halted) = tokio::join!(
+        let (overview, unserved, halted) = tokio::join!(
+            timeout(COUNT_LIMIT, mesh.overview()),
             timeout(COUNT_LIMIT, mesh.unserved()),
             timeout(COUNT_LIMIT, mesh.admin().halted())
         );
+        let overview = overview.ok().filter(|it| it.counted_ms.is_some());
+        let problem = |it: &crate::Attention| Problem {
+            kind: it.kind.name().into(),
+            severity: it.severity,
+            message: it.message.clone(),
+        };
         let halted = halted.ok().and_then(Result::ok).unwrap_or_default().into_iter();
         let unserved = unserved.ok().and_then(Result::ok).unwrap_or_default().into_iter();
         let round_trips = mesh.round_trips().await.into_iter();
@@ -174,6 +181,7 @@ impl Service {
             store,
             unserved: unserved.map(|it| (it.handler.to_string(), it.waiting)).collect(),
             halted: halted.map(|(handler, flows)| (handler.to_string(), flows)).collect(),
+            attention: overview.map(|it| it.attention.iter().map(problem).collect()),
             quarantined: mesh.quarantined().await,
             tenants: metrics.tenants,
         }

@@ -10,6 +10,7 @@ use actix_rt::time::{sleep, timeout};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::overview::actors::add_absent;
 use meshwork_protocol::overview::census::{Census, claim};
 use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose, onsets};
 use meshwork_protocol::overview::count::Budget;
@@ -213,7 +214,9 @@ async fn count(
     }
     let began = Instant::now();
     let previous = facts.census.take().unwrap_or_default();
-    let findings = take_census(&store, Budget::default(), &facts.paused, &previous.labels).await?;
+    let mut findings =
+        take_census(&store, Budget::default(), &facts.paused, &previous.labels).await?;
+    add_absent(&mut findings, &previous.absent);
     #[cfg(feature = "periodic")]
     let findings = with_schedules(&store, findings).await?;
     let mut census = Census::new(findings, began.elapsed(), &previous.labels);

@@ -2,15 +2,13 @@
 
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::store::limits::LISTED_MESSAGES_MAX;
-use meshwork_protocol::store::roster::{
-    ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow,
-};
+use meshwork_protocol::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow};
 use meshwork_protocol::store::turns::State;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::reads::Read;
-use super::rows::{RowError, job_id, list, millis, unsigned};
+use super::rows::{RowError, job_id, list, unsigned};
 use super::step::{Step, step};
 
 /// Steps from each serial key to the next, however many jobs it has.
@@ -45,22 +43,6 @@ const ACTORS: &str = "
             array_agg(greatest(t.due_ms - c.steady_ms + c.unix_ms, 0)) AS due_ms
         FROM (SELECT * FROM meshwork.timers_of(a.tenant, a.key, c.unix_ms, c.steady_ms) ORDER BY seq DESC LIMIT {LISTED_TIMERS_MAX}) t
     ) t WHERE coalesce(a.bytes_before, 0) <= $4 ORDER BY a.nth";
-
-const STUCK: &str = "
-    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
-    SELECT * FROM (
-        (SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
-        UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
-            (
-                SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s
-                WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
-            ) UNION ALL (
-                SELECT s.tenant, s.serial_key, s.error FROM meshwork.job_states s
-                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {STEADY_CLOCK}
-                    AND s.due_ms <= c.steady_ms + $2 ORDER BY s.due_ms LIMIT $4
-            )
-        ) w
-    ) s WHERE s.serial_key IS NOT NULL AND strpos(s.error, $1) > 0";
 
 fn position(row: &Row) -> Result<Position, RowError> {
     Ok((row.try_get(0)?, row.try_get(1)?))
@@ -114,24 +96,5 @@ impl Read for ReadActors {
 
     fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
         rows.iter().map(actor).collect()
-    }
-}
-
-impl Read for FindStuck {
-    fn query(&self) -> Step<'_> {
-        let lanes: Vec<i32> =
-            self.lanes.iter().filter_map(|lane| lane.id.try_into().ok()).collect();
-        step!(
-            STUCK,
-            self.text,
-            millis(self.backoff),
-            lanes,
-            self.depth as i64,
-            self.held_max as i64
-        )
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
-        rows.iter().map(|row| Ok((position(row)?, row.try_get::<_, &str>(2)?.into()))).collect()
     }
 }

@@ -63,6 +63,7 @@ mod space;
 mod states;
 mod statistics;
 mod steps;
+mod stuck;
 mod timers;
 mod trace;
 mod turns;

@@ -2,9 +2,7 @@
 
 use meshwork_protocol::id::{HandlerName, JobId};
 use meshwork_protocol::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
-use meshwork_protocol::store::roster::{
-    ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow, after,
-};
+use meshwork_protocol::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow, after};
 use meshwork_protocol::store::turns::StateKey;
 use rusqlite::types::FromSql;
 use rusqlite::{OptionalExtension, Params, Row};
@@ -25,19 +23,6 @@ pub(super) const MESSAGES: &str = sql!("
     SELECT seq FROM job_states INDEXED BY serial_keys WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL
     ORDER BY due_by & " BEHIND ", seq LIMIT ?3");
 const JOB: &str = "SELECT id, handler FROM jobs WHERE seq = ?1";
-
-/// Selects those of the first `?2` rows of an index whose error contains `?1`.
-macro_rules! stuck {
-    ($($rows:tt)+) => {
-        sql!("
-            SELECT * FROM (SELECT tenant, serial_key, error FROM job_states INDEXED BY " $($rows)+ " LIMIT ?2)
-            WHERE serial_key IS NOT NULL AND instr(error, ?1)")
-    };
-}
-
-const STUCK_HELD: &str = stuck!("held WHERE state IN (" CLAIMED ", " RUNNING ")");
-const STUCK_QUEUED: &str = stuck!("due WHERE state = " QUEUED " AND handler = ?3");
-const STUCK_LATER: &str = stuck!("later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms <= ?4");
 
 fn keyed<T: FromSql>(row: &Row<'_>) -> rusqlite::Result<(Position, T)> {
     Ok(((row.get(0)?, row.get(1)?), row.get(2)?))
@@ -106,19 +91,5 @@ impl Operation for ReadActors {
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         self.respond(|key| actor(tx, key, self.messages_max)).map(Ok)
-    }
-}
-
-impl Operation for FindStuck {
-    const PRECEDENCE: Precedence = Precedence::Read;
-
-    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let (depth, until) = (self.depth as i64, tx.now.after(self.backoff.as_millis() as u64));
-        let mut stuck = all(tx, STUCK_HELD, (self.text, self.held_max as i64))?;
-        for lane in &self.lanes {
-            stuck.append(&mut all(tx, STUCK_QUEUED, (self.text, depth, lane.id))?);
-            stuck.append(&mut all(tx, STUCK_LATER, (self.text, depth, lane.id, number(until.ms)))?);
-        }
-        Ok(Ok(stuck))
     }
 }

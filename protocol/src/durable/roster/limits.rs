@@ -24,10 +24,3 @@ pub const SINGLETONS_MAX: usize = 1_000;
 
 /// How often resuming a singleton is tried. Its nodes write the record at most a few times per second.
 pub const RESUME_TRIES_MAX: usize = 16;
-
-/// To find unreadable states, a census reads one waiting and one claimed job for this many jobs of its budget.
-/// That adds at most a tenth to it.
-pub const BUDGET_PER_STUCK_ROW: usize = 20;
-
-/// The jobs that it reads of each lane even if there are very many lanes.
-pub const STUCK_DEPTH_MIN: usize = 4;

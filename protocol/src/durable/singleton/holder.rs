@@ -10,7 +10,7 @@ use super::limits::{
 };
 use crate::id::{Generation, NodeId, Tenant};
 use crate::store::turns::{State, StateKey};
-use crate::store::{StoreError, StoreResult};
+use crate::store::{LeaseRow, StoreError, StoreResult};
 
 /// The stored record of a singleton. It is replaced by a compare-and-set.
 ///
@@ -40,6 +40,8 @@ pub struct Holder {
     pub failed_on: Vec<NodeId>,
     /// The reason for the latest of those failures.
     pub error: Option<String>,
+    /// The token at which an operator has accepted that no node runs the singleton.
+    pub dismissed: u64,
 }
 
 impl Holder {
@@ -75,6 +77,16 @@ impl Holder {
     /// Returns whether restarts have not helped so far.
     pub fn is_failing(&self) -> bool {
         self.failures >= FAILURES_NOTABLE
+    }
+
+    /// Returns whether no node runs the singleton, although neither a failure nor an operator explains that.
+    pub fn is_absent(&self, leases: &[LeaseRow]) -> bool {
+        let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
+        let runs = self
+            .lease
+            .as_ref()
+            .is_some_and(|(node, of)| live.any(|it| it.node == *node && it.generation == *of));
+        !(runs || self.is_halted() || self.is_failing() || self.dismissed == self.token)
     }
 
     /// Forgets all crashes and failures, which ends a halt or a backoff.

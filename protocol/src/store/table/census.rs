@@ -15,7 +15,7 @@ use crate::store::queues::{HandlerQueue, unless_default};
 use crate::store::status::Readiness;
 
 /// The table has no numbers for its lanes, so it derives them from their names.
-fn lane_id(of: &HandlerQueue) -> i64 {
+pub(super) fn lane_id(of: &HandlerQueue) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::default().hash_one(of) >> 1) as i64
 }
 

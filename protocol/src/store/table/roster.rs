@@ -6,12 +6,10 @@ use std::sync::Arc;
 
 use super::{Apply, JobTable};
 use crate::id::Tenant;
-use crate::store::claims::DueSet;
-use crate::store::clock::{DueTime, StoreTime};
+use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
 use crate::store::limits::{LISTED_MESSAGES_MAX, LISTED_TIMERS_MAX};
-use crate::store::queues::{HandlerQueue, unless_default};
-use crate::store::roster::{ActorRow, FindStuck, ListKeys, Position, ReadActors, TimerRow};
+use crate::store::roster::{ActorRow, ListKeys, Position, ReadActors, TimerRow};
 use crate::store::turns::StateKey;
 
 fn position(tenant: &Tenant, key: &str) -> Position {
@@ -53,27 +51,5 @@ impl Apply<ReadActors> for JobTable {
                 following: listed.skip(1).map(|(_, seq)| self.rows[seq].spec.id).collect(),
             })
         })
-    }
-}
-
-impl Apply<FindStuck> for JobTable {
-    fn apply(&mut self, now: StoreTime, m: &FindStuck) -> StoreResult<Vec<(Position, Arc<str>)>> {
-        let until = now.after(m.backoff.as_millis() as u64);
-        let soon = (DueTime { ms: 0, ..until }, 0)..=(until, u64::MAX);
-        let mut seqs: Vec<u64> = self.held.values().flatten().copied().take(m.held_max).collect();
-        for (handler, queue) in
-            m.lanes.iter().filter_map(|it| it.handler.clone().zip(it.queue.clone()))
-        {
-            let of = HandlerQueue { handler, queue: unless_default(queue) };
-            let queued = self.due.get(&of).into_iter().flat_map(DueSet::lines).flatten();
-            seqs.extend(queued.map(|(_, seq)| *seq).take(m.depth));
-            let later = self.later.get(&of).into_iter().flat_map(|jobs| jobs.range(soon.clone()));
-            seqs.extend(later.map(|(_, seq)| *seq).take(m.depth));
-        }
-        let stuck = seqs.iter().map(|seq| &self.rows[seq]).filter_map(|row| {
-            let error = row.error.as_deref().filter(|error| error.contains(m.text))?;
-            Some((position(&row.spec.tenant, row.spec.terms.serial.as_ref()?), error.into()))
-        });
-        Ok(stuck.collect())
     }
 }

@@ -4,7 +4,7 @@ import { drainNode, resumeQueue, resumeSingleton, triggerSchedule } from "./cont
 import { editLimit } from "./limit-form.js";
 import { since } from "./parts.js";
 import { h } from "./preact.js";
-import { href } from "./route.js";
+import { href, jobHref } from "./route.js";
 import { useSlowdowns } from "./slowdowns.js";
 import { capital } from "./text.js";
 
@@ -19,9 +19,10 @@ const UNFOLDED_MAX = 6;
  * @param {Overview} overview
  * @returns {ComponentChildren[]}
  */
-function remedies({ kind, queue, handler, node, schedule, limit, actor }, overview) {
+function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, overview) {
   /** @type {(text: string, ...to: Parameters<typeof href>) => ComponentChildren} */
   const link = (text, view, params) => h("a", { href: href(view, params) }, text);
+  const example = job && h("a", { href: jobHref(job) }, "Show job");
   switch (kind) {
     case "paused_queue":
       return [link("Show jobs", "jobs", { status: "due", queue }), queue && resumeQueue(queue, overview.queues.find((it) => it.queue === queue))];
@@ -34,9 +35,17 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor }, overvi
     case "halted_flow":
       return [link("Show flows", "jobs", { status: "retrying", halted: "true", queue, handler })];
     case "unreadable_actor":
-      return [link("Show messages", "jobs", { status: "due,running,retrying", error: `the state of \`${actor}/` })];
+      return [link("Show actors", "actors", { name: actor }), link("Show messages", "jobs", { status: "due,running,retrying", error: `the state of \`${actor}/` })];
     case "failing_singleton":
-      return [actor && resumeSingleton(actor)];
+      return [link("Show singleton", "singletons", { singleton: actor }), actor && resumeSingleton(actor)];
+    case "absent_singleton":
+      return [link("Show singleton", "singletons", { singleton: actor })];
+    case "stuck_job":
+      return [example, link("Show all retrying", "jobs", { status: "retrying", queue, handler }), actor && link("Show actors", "actors", { name: actor })];
+    case "blocked_key":
+      return [example];
+    case "stalled_queue":
+      return [link("Show due jobs", "jobs", { status: "due", queue }), link("Show running jobs", "jobs", { status: "running" })];
     case "limit":
       return [link("Show limit", "limits", { ...limit }), limit && editLimit(limit)];
     case "missed_schedule":

@@ -37,6 +37,7 @@ mod search;
 mod serial;
 mod served;
 mod steps;
+mod stuck;
 mod transfers;
 mod turns;
 mod unwinding;
@@ -83,6 +84,11 @@ cases! {
         each_tenant_has_a_job_of_its_own_of_a_unique_key,
         a_job_is_inserted_claimed_only_when_asked_and_due,
         accepting_needs_no_lease_but_claiming_does,
+    }
+    stuck {
+        a_job_that_keeps_failing_is_found_among_sleeping_ones,
+        a_key_is_blocked_only_by_a_job_that_is_not_about_to_run,
+        a_singleton_without_a_node_is_reported_until_it_is_dismissed,
     }
     actor_admin {
         actors_are_listed_if_they_have_a_state_or_a_message,

@@ -1,0 +1,69 @@
+//! Executes [`FindStuck`].
+
+use meshwork_protocol::store::limits::HALT_HORIZON;
+use meshwork_protocol::store::stuck::{FindStuck, Suspect};
+use tokio_postgres::Row;
+
+use super::reads::Read;
+use super::rows::{RowError, job_id, millis};
+use super::step::{Step, step};
+
+/// Each branch reads the front of one index. `$7` is the distance of a halted flow.
+const STUCK: &str = "
+    WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
+    SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,
+        CASE WHEN strpos(s.error, $1) > 0 THEN s.error END
+    FROM (
+        (SELECT s.*, false AS is_behind FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
+        UNION ALL SELECT f.*, false FROM c CROSS JOIN (
+            SELECT s.* FROM meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
+        ) f WHERE f.state = {FAILED} AND f.due_ms <= c.steady_ms + $7
+        UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
+            (
+                SELECT s.*, false FROM meshwork.job_states s
+                WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
+            ) UNION ALL SELECT n.* FROM (
+                VALUES ({STEADY_CLOCK}, c.steady_ms + $7), ({BEHIND} | {STEADY_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
+            ) r(due_by, until_ms) CROSS JOIN LATERAL (
+                SELECT s.*, r.due_by >= {BEHIND} FROM meshwork.job_states s
+                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = r.due_by
+                    AND s.due_ms <= r.until_ms ORDER BY s.due_ms LIMIT $4
+            ) n
+        ) w
+    ) s WHERE CASE WHEN s.is_behind THEN s.serial_key IS NOT NULL ELSE s.error IS NOT NULL AND s.state <> {SCHEDULED} END";
+
+fn suspect(row: &Row) -> Result<Suspect, RowError> {
+    let text = |at: usize| row.try_get::<_, Option<String>>(at);
+    Ok(Suspect {
+        job: job_id(row.try_get(0)?),
+        lane: row.try_get::<_, i32>(1)?.into(),
+        attempts: u32::try_from(row.try_get::<_, i64>(2)?).unwrap_or(0),
+        backs_off: row.try_get(3)?,
+        is_behind: row.try_get(4)?,
+        key: text(5)?.zip(text(6)?),
+        error: text(7)?.map(Into::into),
+    })
+}
+
+impl Read for FindStuck {
+    fn query(&self) -> Step<'_> {
+        let lanes: Vec<i32> =
+            self.lanes.iter().filter_map(|lane| lane.id.try_into().ok()).collect();
+        let [depth, held, failed] =
+            [self.depth, self.held_max, self.failed_max].map(|it| it as i64);
+        step!(
+            STUCK,
+            self.text,
+            millis(self.behind_for),
+            lanes,
+            depth,
+            held,
+            failed,
+            millis(HALT_HORIZON)
+        )
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Self::Response, RowError> {
+        rows.iter().map(suspect).collect()
+    }
+}

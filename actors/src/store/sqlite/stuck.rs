@@ -1,0 +1,79 @@
+//! Executes [`FindStuck`].
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::store::census::distant_ms;
+use meshwork_protocol::store::stuck::{FindStuck, Suspect};
+use rusqlite::{Params, Row};
+
+use super::columns::number;
+use super::database::Tx;
+use super::operation::{Operation, Precedence, Reply};
+
+/// Reads the first `?2` rows of an index, and selects those that meet a condition. `?1` is the text.
+macro_rules! suspects {
+    ([$($rows:tt)+] $($condition:tt)+) => {
+        sql!("
+            SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), handler, attempts, state = " FAILED ",
+                tenant, serial_key, iif(instr(error, ?1), error, NULL)
+            FROM (
+                SELECT seq, handler, attempts, state, due_ms, tenant, serial_key, error
+                FROM job_states INDEXED BY " $($rows)+ " LIMIT ?2
+            ) s WHERE " $($condition)+)
+    };
+}
+
+const IN_HELD: &str =
+    suspects!(["held WHERE state IN (" CLAIMED ", " RUNNING ")"] "error IS NOT NULL");
+const IN_SET_ASIDE: &str = suspects!(["set_aside WHERE state >= " FAILED " ORDER BY seq DESC"]
+    "state = " FAILED " AND error IS NOT NULL AND due_ms <= ?3");
+const IN_QUEUED: &str =
+    suspects!(["due WHERE state = " QUEUED " AND handler = ?3"] "error IS NOT NULL");
+const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms <= ?4"]
+    "state = " FAILED " AND error IS NOT NULL");
+/// `?5` is whether `?4` is a time of the monotonic clock.
+const IN_BEHIND: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " BEHIND " + ?5 AND due_ms <= ?4"]
+    "serial_key IS NOT NULL");
+
+fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
+    let text = |at: usize| row.get::<_, Option<String>>(at);
+    Ok(Suspect {
+        job: JobId::from_bytes(row.get(0)?),
+        lane: row.get(1)?,
+        attempts: row.get(2)?,
+        backs_off: row.get(3)?,
+        is_behind,
+        key: text(4)?.zip(text(5)?),
+        error: text(6)?.map(Into::into),
+    })
+}
+
+/// A row that somebody has damaged is skipped.
+fn all(tx: &Tx<'_>, sql: &str, of: impl Params, is_behind: bool) -> rusqlite::Result<Vec<Suspect>> {
+    let mut read = tx.connection.prepare_cached(sql)?;
+    let rows = read.query_map(of, |row| Ok(suspect(row, is_behind).ok()))?;
+    rows.filter_map(Result::transpose).collect()
+}
+
+impl Operation for FindStuck {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let (text, depth, halted_ms) = (self.text, self.depth as i64, number(distant_ms(tx.now)));
+        let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
+        found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, halted_ms), false)?);
+        for lane in &self.lanes {
+            found.extend(all(tx, IN_QUEUED, (text, depth, lane.id), false)?);
+            found.extend(all(tx, IN_LATER, (text, depth, lane.id, halted_ms), false)?);
+            for (now_ms, is_steady) in [(tx.now.steady_ms, true), (tx.now.unix_ms, false)] {
+                let until_ms = number(now_ms) - self.behind_for.as_millis() as i64;
+                found.extend(all(
+                    tx,
+                    IN_BEHIND,
+                    (text, depth, lane.id, until_ms, is_steady),
+                    true,
+                )?);
+            }
+        }
+        Ok(Ok(found))
+    }
+}

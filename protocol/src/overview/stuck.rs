@@ -1,0 +1,152 @@
+//! Finds the jobs that keep failing, and those behind a serial key whose first job stands still.
+//!
+//! [`requests`] lists suspects from the fronts of the indexes. A few of each lane are then read closely, so
+//! the cost depends neither on the number of stuck jobs nor on that of sleeping flows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::attention::{Attention, AttentionKind, Urgency};
+use super::count::{Budget, Findings};
+use super::limits::{
+    BUDGET_PER_STUCK_ROW, FAILING_READ_MAX, KEYS_READ_MAX, QUOTED_BYTES_MAX, STUCK_AFTER_MS,
+    STUCK_DEPTH_MIN, STUCK_FAILURES,
+};
+use crate::durable::{UNREADABLE, type_of};
+use crate::id::{JobId, QueueName};
+use crate::job::JobState;
+use crate::store::census::{LANES_MAX, Lane};
+use crate::store::stuck::{FindStuck, Suspect};
+use crate::store::waits::Wait;
+use crate::store::{FoundJob, JobRecord, JobStatus};
+
+/// Returns the requests that list the suspects.
+pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
+    let rows = budget.total / BUDGET_PER_STUCK_ROW;
+    let lanes: Vec<_> = lanes.iter().filter(|it| it.has_queued || it.has_later).cloned().collect();
+    let depth = (rows / 2 / lanes.len().max(1)).max(STUCK_DEPTH_MIN);
+    let request = |nth: usize| FindStuck {
+        text: UNREADABLE,
+        behind_for: Duration::from_millis(STUCK_AFTER_MS),
+        lanes: lanes.chunks(LANES_MAX).nth(nth).unwrap_or_default().to_vec(),
+        depth,
+        held_max: if nth == 0 { rows } else { 0 },
+        failed_max: if nth == 0 { rows / 4 } else { 0 },
+    };
+    (0..lanes.len().div_ceil(LANES_MAX).max(1)).map(request).collect()
+}
+
+/// Returns up to `max` of `jobs`, with the first of every lane before the second of any.
+fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId> {
+    let (mut turns, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
+    for it in jobs {
+        let turn = turns.entry(it.lane).or_default();
+        *turn += 1;
+        ranked.push((*turn, it.job));
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().take(max).map(|(_, job)| job).collect()
+}
+
+/// Chooses the jobs for [`add_failing`]: in each lane the one with the most attempts, and the oldest of
+/// those with the fewest, whose failures may use none.
+pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
+    let mut lanes = BTreeMap::<i64, Vec<&Suspect>>::new();
+    for it in suspects.iter().filter(|it| !it.is_behind && it.error.is_none()) {
+        lanes.entry(it.lane).or_default().push(it);
+    }
+    let chosen = lanes.values().flat_map(|jobs| {
+        let most = jobs.iter().copied().max_by_key(|it| it.attempts);
+        let fewest = jobs.iter().copied().min_by_key(|it| (!it.backs_off, it.attempts, it.job));
+        most.filter(|it| it.attempts >= STUCK_FAILURES && most != fewest).into_iter().chain(fewest)
+    });
+    evenly(chosen, FAILING_READ_MAX)
+}
+
+/// Chooses one waiting job of each serial key.
+pub fn behind(suspects: &[Suspect]) -> Vec<JobId> {
+    let mut keys = BTreeSet::new();
+    evenly(suspects.iter().filter(|it| it.is_behind && keys.insert(it.key.clone())), KEYS_READ_MAX)
+}
+
+/// Returns the jobs for [`add_blocking`], given what the jobs [`behind`] them wait for.
+pub fn fronts(waits: Vec<(JobId, Vec<Wait>)>) -> Vec<JobId> {
+    let front = |wait: Wait| if let Wait::SerialKey { job } = wait { Some(job) } else { None };
+    let fronts: BTreeSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
+    fronts.into_iter().collect()
+}
+
+/// Adds an item, unless its handler and queue have one of that kind.
+fn add(findings: &mut Findings, item: Attention) {
+    let is_same = |it: &Attention| {
+        it.kind == item.kind && it.handler == item.handler && it.queue == item.queue
+    };
+    if !findings.attention.iter().any(is_same) {
+        findings.attention.push(item);
+    }
+}
+
+/// Reports a job if its latest attempts have all failed.
+pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
+    let JobRecord { summary: job, spec, errors, .. } = record;
+    findings.cost_max += Duration::from_micros(500);
+    // A flow that has got further keeps its earlier errors.
+    let Some(last) = errors.last().filter(|it| job.error.as_ref() == Some(&it.error)) else {
+        return;
+    };
+    if job.state.is_final() || job.is_halted() {
+        return;
+    }
+    let used = job.attempts.saturating_sub(u32::from(job.state == JobState::Running));
+    let repeats = errors.iter().rev().take_while(|it| it.attempt == last.attempt).count();
+    let is_current =
+        job.state == JobState::Failed || findings.counted_ms < last.at_ms + STUCK_AFTER_MS;
+    let (urgency, symptom) =
+        if used < last.attempt && repeats >= STUCK_FAILURES as usize && is_current {
+            (Urgency::Critical, "cannot run on the nodes that have tried it".to_owned())
+        } else if used >= STUCK_FAILURES {
+            (Urgency::Warning, format!("has failed {used} of its {} attempts", job.max_attempts))
+        } else {
+            return;
+        };
+    let (id, handler) = (job.id, &job.handler);
+    let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
+    let error = &last.error[..last.error.floor_char_boundary(QUOTED_BYTES_MAX)];
+    // The error comes last, because redaction cuts it off.
+    let message = format!(
+        "Jobs of handler {handler} keep failing in queue {queue}: job {id} {symptom}. Fix the cause, roll \
+         back or cancel; see docs/RUNBOOK.md#stuck-job. Its last error: {error}"
+    );
+    let address = spec.terms.serial.as_deref().filter(|_| spec.is_message());
+    let item = Attention {
+        queue: Some(queue),
+        handler: Some(handler.clone()),
+        actor: address.map(|it| type_of(it).to_owned()),
+        job: Some(id),
+        ..Attention::new(AttentionKind::StuckJob, urgency, message)
+    };
+    add(findings, item);
+}
+
+/// Reports the first job of a serial key, unless it runs or soon will. Others have long waited for it.
+pub fn add_blocking(findings: &mut Findings, front: FoundJob) {
+    let FoundJob { id, queue, handler, status, halted, due_ms, .. } = front;
+    findings.cost_max += Duration::from_micros(200);
+    let cause = match status {
+        // A halted flow has an item of its own.
+        _ if halted
+            || due_ms.is_some_and(|ms| ms.abs_diff(findings.counted_ms) < STUCK_AFTER_MS) =>
+        {
+            return;
+        }
+        JobStatus::Retrying => "backs off after a failure",
+        JobStatus::Scheduled => "is delayed, or waits for a signal or another job",
+        _ => return,
+    };
+    let message = format!(
+        "Job {id} of handler {handler} {cause}, and holds up the later jobs of its serial key or actor. \
+         Unless that is intended, run it now or cancel it; see docs/RUNBOOK.md#blocked-key."
+    );
+    let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, message);
+    add(findings, Attention { queue: Some(queue), handler: Some(handler), job: Some(id), ..item });
+}

@@ -1,0 +1,98 @@
+//! Work that makes no progress needs attention.
+
+use std::time::Duration;
+
+use meshwork_actors::store::census::take_census;
+use meshwork_protocol::durable::Holder;
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::{Disposition, Due, JobSpec};
+use meshwork_protocol::overview::actors::add_absent;
+use meshwork_protocol::overview::count::{Budget, Findings};
+use meshwork_protocol::overview::{AttentionKind, Urgency};
+use meshwork_protocol::store::Ended;
+use meshwork_protocol::store::turns::{CommitTurn, State};
+
+use super::actor_fixtures::put;
+use super::fixtures::*;
+use super::search::delayed;
+use crate::stores::hosted::message;
+use crate::stores::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR_MS: u64 = 3_600_000;
+
+/// Reads 10 waiting jobs of each kind.
+async fn census(t: &Subject) -> Findings {
+    take_census(&t.store, Budget { total: 400, ..Budget::default() }, &[], &[]).await.unwrap()
+}
+
+async fn items(t: &Subject) -> Vec<(AttentionKind, Urgency, Option<JobId>)> {
+    census(t).await.attention.iter().map(|it| (it.kind, it.severity, it.job)).collect()
+}
+
+pub(super) async fn a_job_that_keeps_failing_is_found_among_sleeping_ones(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    put(&t, (10..60).map(|n| delayed(n, HOUR_MS))).await;
+    for (n, urgency) in [(1, Urgency::Warning), (2, Urgency::Critical)] {
+        put(&t, [JobSpec { max_attempts: 9, ..spec(n) }]).await;
+        for seconds in [1, 1, 1, 1, 86_400] {
+            assert_eq!(items(&t).await, []);
+            t.clock.advance(SECOND);
+            let claim = claim_due(&t.store, &a, 1).await[0].claim();
+            start(&t.store, &a, vec![claim]).await;
+            let (delay, error) = (Duration::from_secs(seconds), "why".to_owned());
+            let disposition = match urgency {
+                Urgency::Warning => Disposition::RetryAfter { delay, error },
+                _ => Disposition::GivenUp { delay, error },
+            };
+            finish(&t.store, vec![Ended { claim, disposition }]).await;
+        }
+        assert_eq!(items(&t).await, [(AttentionKind::StuckJob, urgency, Some(id(n)))]);
+        assert!(census(&t).await.attention[0].message.ends_with("Its last error: why"));
+        cancel(&t, [n]).await;
+    }
+    assert_eq!(items(&t).await, []);
+}
+
+pub(super) async fn a_key_is_blocked_only_by_a_job_that_is_not_about_to_run(t: Subject) {
+    register(&t.store, ["a"]).await;
+    let late = |job: JobSpec, ms: u64| JobSpec { due: Due::After { ms }, ..job };
+    put(
+        &t,
+        [serial(1, "busy"), serial(2, "busy"), late(serial(3, "soon"), 40_000), serial(4, "soon")],
+    )
+    .await;
+    put(&t, [late(serial(5, "alone"), HOUR_MS)]).await;
+    for [first, second] in
+        [[serial(6, "k"), serial(7, "k")], [message(8, "a/k"), message(9, "a/k")]]
+    {
+        let job = first.id;
+        put(&t, [late(first, HOUR_MS), second]).await;
+        assert_eq!(items(&t).await, []);
+        t.clock.advance(31 * SECOND);
+        assert_eq!(items(&t).await, [(AttentionKind::BlockedKey, Urgency::Warning, Some(job))]);
+        cancel(&t, [job.unix_ms() - START_MS]).await;
+    }
+    assert_eq!(items(&t).await, []);
+}
+
+pub(super) async fn a_singleton_without_a_node_is_reported_until_it_is_dismissed(t: Subject) {
+    let [a] = register(&t.store, ["a"]).await;
+    for (name, on) in [("crashed", Some("gone")), ("released", None), ("running", Some("a"))] {
+        let holder =
+            Holder { token: 7, lease: on.map(|it| (node(it), a.generation)), ..Holder::default() };
+        let change = Some((Holder::key(name), 0, holder.encode(&State::default(), 1)));
+        ask(&t.store, CommitTurn { change, ..CommitTurn::default() }).await.unwrap();
+    }
+    let first = census(&t).await;
+    let absent = async || {
+        let mut found = census(&t).await;
+        add_absent(&mut found, &first.absent);
+        found.attention.into_iter().filter_map(|it| it.actor).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(absent().await, "", "a takeover takes a moment");
+    t.clock.advance(20 * SECOND);
+    assert_eq!(absent().await, "crashed released");
+    assert_eq!(t.admin().resume_singleton("released").await, Ok(Some(true)));
+    assert_eq!(absent().await, "crashed");
+}
