@@ -1,5 +1,6 @@
 # Alerts for the nodes of one mesh. They assume that Prometheus scrapes the nodes as the job `meshwork`.
 # The thresholds suit jobs that should start within seconds.
+# A quantile is exact only at the bound of a bucket, so choose a value of the label `le` as its threshold.
 groups:
   - name: meshwork
     rules:
@@ -57,7 +58,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} takes {{ $value | humanizeDuration }} to claim jobs from the store (p90)"
+          summary: "{{ $labels.node }} takes over 500 ms to claim jobs from the store (p90)"
           action: Check the database for long transactions and for a slow or full disk. On PostgreSQL, also check that vacuum is keeping up.
 
       - alert: MeshworkPruningLags
@@ -73,7 +74,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs of tenant {{ $labels.tenant }} wait {{ $value | humanizeDuration }} before they start (median)"
+          summary: "Jobs of tenant {{ $labels.tenant }} wait over a minute before they start (median)"
           action: If all slots are in use, add slots or nodes. Otherwise, raise the concurrency limit or rate limit of the tenant or its handlers.
 
       - alert: MeshworkNothingBegins
@@ -146,6 +147,29 @@ groups:
         annotations:
           summary: "Tenant {{ $labels.tenant }} is delaying other tenants on {{ $labels.node }}"
           action: Set the tenant's concurrency limit below the node's number of slots. If the log reports that one of its handlers blocks a thread, register that handler with job_blocking.
+
+      # The alert above is about jobs that wait to start. This one is about running handlers that wait for their
+      # thread. It names a tenant whose polls of 100 ms or more add up to 5 % of the time, on a node that runs
+      # other tenants too. Without such a tenant, it names the busiest one if another's mean delay exceeds 100 ms.
+      # The mean alone would miss bursts, because a stalled thread does not notice that timers and sockets are ready.
+      - record: node_tenant:meshwork_busiest:ratio5m
+        expr: topk by (node) (1, sum by (node, tenant) (rate(meshwork_tenant_busy_seconds_total[5m]))) > 0.5
+      - alert: MeshworkBystandersDelayed
+        expr: >
+          (
+            sum by (node, tenant) (rate(meshwork_tenant_stall_seconds_total[5m])) > 0.05
+            and on (node) count by (node) (rate(meshwork_tenant_polls_total[5m]) > 0) > 1
+          ) or on (node) (
+            node_tenant:meshwork_busiest:ratio5m and on (node) (
+              rate(meshwork_tenant_scheduling_delay_seconds_total[5m]) / rate(meshwork_tenant_polls_total[5m]) > 0.1
+              unless on (node, tenant) node_tenant:meshwork_busiest:ratio5m
+            )
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} delays the running handlers of other tenants on {{ $labels.node }} by 100 ms or more"
+          action: Find the tenant's handler with `meshwork jobs --state running`. Make it yield between pieces of work, register it with job_blocking, or limit the tenant's concurrency. If it does little work, check the machine's CPU load.
 
   # Every node exports the same queue and attention gauges for the whole mesh. Combine them with `max`, never
   # with `sum`. A node that cannot reach the store keeps exporting its last values.
@@ -227,6 +251,38 @@ groups:
         annotations:
           summary: A singleton is halted or keeps failing
           action: Run `meshwork singletons` to find it and its error. Fix the cause, and run `meshwork singletons NAME --resume`.
+
+      - alert: MeshworkJobsStuck
+        expr: max(max_over_time(meshwork_attention{kind="stuck_job"}[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs, flows or messages keep failing
+          action: Run `meshwork status` to find the handler and its error. Fix the cause or roll back, as `meshwork runbook stuck-job` explains.
+
+      - alert: MeshworkKeyBlocked
+        expr: max(max_over_time(meshwork_attention{kind="blocked_key"}[1m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs or messages wait behind one that is not about to run
+          action: Run `meshwork status` to find that job. Signal it, run it now or cancel it. If your flows hold their keys for long by design, remove this alert.
+
+      - alert: MeshworkQueueStalled
+        expr: max(max_over_time(meshwork_attention{kind="stalled_queue"}[1m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A queue has due jobs but finishes none
+          action: Run `meshwork status` to find the queue and the cause. Cancel the jobs that hang, or add slots.
+
+      - alert: MeshworkSingletonAbsent
+        expr: max(max_over_time(meshwork_attention{kind="absent_singleton"}[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A singleton is not running on any node
+          action: Run `meshwork singletons` to find it, and start a node that registers it. If you have removed it, run `meshwork singletons NAME --resume`.
 
       - alert: MeshworkScheduleMissed
         expr: max(meshwork_attention{kind="missed_schedule"}) > 0

@@ -43,3 +43,45 @@ tests:
             exp_annotations:
               summary: a is not keeping up with deleting old succeeded jobs
               action: Look for failed deletions in its log and for an overloaded database, as `meshwork runbook pruning-lags` explains.
+
+  # A tenant is named if it delays others, and not if it delays only itself or is busy on threads of its own.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_tenant_polls_total{node="bursts",tenant="flood"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_stall_seconds_total{node="bursts",tenant="flood"}', values: 0+4x10}
+      - {series: 'meshwork_tenant_polls_total{node="bursts",tenant="blocking"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_busy_seconds_total{node="bursts",tenant="blocking"}', values: 0+240x10}
+      - {series: 'meshwork_tenant_polls_total{node="rare",tenant="flood"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_stall_seconds_total{node="rare",tenant="flood"}', values: 0+2x10}
+      - {series: 'meshwork_tenant_polls_total{node="rare",tenant="quiet"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_polls_total{node="alone",tenant="flood"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_stall_seconds_total{node="alone",tenant="flood"}', values: 0+50x10}
+      - {series: 'meshwork_tenant_polls_total{node="slow",tenant="flood"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_busy_seconds_total{node="slow",tenant="flood"}', values: 0+55x10}
+      - {series: 'meshwork_tenant_polls_total{node="slow",tenant="quiet"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_scheduling_delay_seconds_total{node="slow",tenant="quiet"}', values: 0+11x10}
+      - {series: 'meshwork_tenant_polls_total{node="fair",tenant="flood"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_busy_seconds_total{node="fair",tenant="flood"}', values: 0+55x10}
+      - {series: 'meshwork_tenant_scheduling_delay_seconds_total{node="fair",tenant="flood"}', values: 0+90x10}
+      - {series: 'meshwork_tenant_polls_total{node="fair",tenant="quiet"}', values: 0+100x10}
+      - {series: 'meshwork_tenant_scheduling_delay_seconds_total{node="fair",tenant="quiet"}', values: 0+9x10}
+    promql_expr_test:
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkBystandersDelayed",alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{labels: '{node="bursts",tenant="flood"}', value: 1}, {labels: '{node="slow",tenant="flood"}', value: 1}]
+
+  # Each tenant is named after the seconds that its jobs wait.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="60",le="25"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="60",le="60"}', values: 0+10x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="60",le="100"}', values: 0+10x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="60",le="+Inf"}', values: 0+10x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="61",le="25"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="61",le="60"}', values: 0+0x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="61",le="100"}', values: 0+10x20}
+      - {series: 'meshwork_tenant_wait_seconds_bucket{tenant="61",le="+Inf"}', values: 0+10x20}
+    promql_expr_test:
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkJobsWait",alertstate="firing"})
+        eval_time: 19m
+        exp_samples: [{labels: '{tenant="61"}', value: 1}]

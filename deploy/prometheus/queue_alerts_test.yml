@@ -218,3 +218,36 @@ tests:
               summary: Flows are halted, and wait for an operator
               action: Read the errors with `meshwork jobs --halted`, fix the cause, and run `meshwork retry --halted`. Cancel a flow to compensate it instead.
       - {eval_time: 11m, alertname: MeshworkFlowsHalted, exp_alerts: []}
+
+  # Each kind of stuck work lasts for 20 minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'meshwork_attention{kind="stuck_job"}', values: 1+0x20 0+0x5}
+      - {series: 'meshwork_attention{kind="blocked_key"}', values: 1+0x20 0+0x5}
+      - {series: 'meshwork_attention{kind="stalled_queue"}', values: 1+0x20 0+0x5}
+      - {series: 'meshwork_attention{kind="absent_singleton"}', values: 1+0x20 0+0x5}
+    promql_expr_test:
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkJobsStuck",alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkJobsStuck",alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkKeyBlocked",alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkKeyBlocked",alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkQueueStalled",alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkQueueStalled",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkSingletonAbsent",alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkSingletonAbsent",alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{}', value: 1}]

@@ -15,6 +15,9 @@ pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 /// not locked out for minutes.
 pub const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 
+/// A poll of this length counts as a stall of its thread. Fair turns cannot shield the other tenants from it.
+pub const STALLING_POLL: Duration = Duration::from_millis(100);
+
 /// The time that a tenant of weight 1 gets per round. A hundred busy tenants are all served within
 /// 10 ms, and the cost of switching stays small compared with the work in a turn.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);

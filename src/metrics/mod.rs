@@ -223,6 +223,11 @@ impl<'a> Scrape<'a, '_, Sample> {
             "Time from waking a handler to polling it.",
             |it| usage(it, |row| row.delay_us, spent),
         )?;
+        self.family(
+            "tenant_stall_seconds",
+            "Time in polls of 100 ms or more, which delay all handlers on their thread.",
+            |it| usage(it, |row| row.stall_us, spent),
+        )?;
         self.family("tenant_polls", "Polls of handlers.", |it| usage(it, |row| row.polls, Counter))
     }
 

@@ -10,7 +10,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 
 /// Upper bounds of buckets, in microseconds: those at which a [`Histogram`] is exact.
-const BUCKETS_US: [u64; 20] = [
+/// Prometheus interpolates between them, so each alert's threshold must be one.
+const BUCKETS_US: [u64; 21] = [
     100,
     250,
     500,
@@ -28,6 +29,7 @@ const BUCKETS_US: [u64; 20] = [
     5_000_000,
     10_000_000,
     25_000_000,
+    60_000_000,
     100_000_000,
     500_000_000,
     2_500_000_000,

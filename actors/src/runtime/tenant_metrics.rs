@@ -32,6 +32,10 @@ pub struct TenantMetrics {
     pub busy_us: u64,
     /// The duration of the longest single poll of a handler, in microseconds.
     pub poll_us_max: u64,
+    /// The total time of the polls that took at least 100 ms, in microseconds. Each has delayed all other
+    /// handlers on its thread.
+    #[serde(default)]
+    pub stall_us: u64,
     /// The number of times that handlers were polled.
     pub polls: u64,
     /// The number of times that handlers were woken.
@@ -54,6 +58,7 @@ impl TenantMetrics {
             delay_us: micros(usage.delay),
             busy_us: micros(usage.busy),
             poll_us_max: micros(usage.busy_max),
+            stall_us: 0,
             polls: usage.polls,
             wakes: usage.wakes,
             debt_us_max: micros(usage.debt_max),
@@ -62,7 +67,10 @@ impl TenantMetrics {
 
     /// A row a tenant, who used most first, and one for the others if there are any.
     pub(super) fn of(ledger: &Ledger<Tenant>) -> Vec<Self> {
-        let row = |(tenant, usage): (&Tenant, &Usage)| Self::new(Some(tenant.clone()), usage);
+        let row = |(tenant, usage): (&Tenant, &Usage)| Self {
+            stall_us: micros(ledger.stalled(tenant)),
+            ..Self::new(Some(tenant.clone()), usage)
+        };
         let mut rows: Vec<Self> = ledger.rows().map(row).collect();
         rows.sort_by_key(|row| std::cmp::Reverse((row.busy_us, row.attempts)));
         let others = ledger.others();

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::time::micros;
 
 /// Upper bounds within one decade: the series R10 of ISO 3, rounded. Each is about a quarter above the one before.
-const DECADE: [u64; 10] = [10, 12, 16, 20, 25, 32, 40, 50, 63, 80];
+/// 60 stands for 63, so that an alert can have a threshold of one minute.
+const DECADE: [u64; 10] = [10, 12, 16, 20, 25, 32, 40, 50, 60, 80];
 
 /// The upper bound of the bucket that `us` falls into.
 fn bound_of(us: u64) -> u64 {

@@ -63,11 +63,13 @@ pub struct Ledger<K> {
     /// Each with its rank: the time that it used, and what the one had before it whose place it took.
     rows: BTreeMap<K, (Duration, Usage)>,
     others: Usage,
+    /// The time in stalling polls, of the tenants that have a row.
+    stalls: BTreeMap<K, Duration>,
 }
 
 impl<K> Default for Ledger<K> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), others: Usage::default() }
+        Self { rows: BTreeMap::new(), others: Usage::default(), stalls: BTreeMap::new() }
     }
 }
 
@@ -90,9 +92,22 @@ impl<K: Ord + Clone> Ledger<K> {
             if let Some((inherited, row)) = self.rows.remove(&lowest) {
                 rank += inherited;
                 self.others.add(&row);
+                self.stalls.remove(&lowest);
             }
         }
         self.rows.insert(tenant.clone(), (rank, *usage));
+    }
+
+    /// Adds `usage`, which includes a poll that has stalled its thread for `took`.
+    #[doc(hidden)]
+    pub fn add_stall(&mut self, tenant: &K, usage: &Usage, took: Duration) {
+        self.add(tenant, usage);
+        *self.stalls.entry(tenant.clone()).or_default() += took;
+    }
+
+    /// Returns the total time of the tenant's polls that took at least 100 ms, since it got its row.
+    pub fn stalled(&self, tenant: &K) -> Duration {
+        self.stalls.get(tenant).copied().unwrap_or_default()
     }
 
     /// Iterates over the tenants that have a row, sorted by key.

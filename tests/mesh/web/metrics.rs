@@ -121,3 +121,13 @@ async fn passes_are_counted() {
     }
     mesh.shutdown(mesh.drain_limit()).await;
 }
+
+#[actix::test]
+async fn the_threshold_of_every_quantile_is_the_bound_of_a_bucket() {
+    let (_mesh, _page, text) = metrics::scrape().await;
+    let rules = include_str!("../../../deploy/prometheus/alerts.yml").lines();
+    for rule in rules.filter(|it| it.contains("histogram_quantile")) {
+        let (_, threshold) = rule.rsplit_once(" > ").unwrap();
+        assert!(text.contains(&format!("le=\"{threshold}\"")), "{rule}");
+    }
+}

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use meshwork_protocol::fair::{Ledger, RoundRobin, Usage};
 use meshwork_protocol::id::Tenant;
-use meshwork_protocol::limits::{TENANT_FUTURES_MAX, TENANT_QUANTUM, TENANTS_IDLE_MAX};
+use meshwork_protocol::limits::{
+    STALLING_POLL, TENANT_FUTURES_MAX, TENANT_QUANTUM, TENANTS_IDLE_MAX,
+};
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::budget::{Budget, Ended, Streak, defer};
@@ -343,6 +345,10 @@ impl<K: TenantKey> Rounds<K> {
                         busy_max: took,
                         ..Usage::default()
                     });
+                    if took >= STALLING_POLL {
+                        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+                        ledger.add_stall(&tenant, &std::mem::take(&mut lane.usage), took);
+                    }
                 }
                 is_over = steps >= self.options.turn.steps
                     || now - began >= self.options.turn.time
