@@ -10,6 +10,7 @@ use meshwork::{
     MeshBuilder, StartError, Tenant,
 };
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{is_unlinked, unless_unlinked};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -145,17 +146,22 @@ impl Shop {
     }
 
     async fn start<A: Handles<Pay>>(&self, name: &str, seed: Option<&Mesh>) -> Mesh {
-        let node = self.builder(name).seeds(seed.map(|it| it.gossip_addr().to_string()));
+        let node =
+            self.builder(name).seeds(unless_unlinked(seed).map(|it| it.gossip_addr().to_string()));
         node.job(export).actor::<A, Pay>().start().await.unwrap()
     }
 }
 
 /// Waits until calls from `from` reach `to` without being stored, and returns a key that `to` owns.
+/// Unlinked nodes only have to know each other.
 async fn link(from: &Mesh, to_node: &Mesh) -> String {
     let mut key = String::new();
     eventually("the nodes are linked", async || {
         key = JobId::new().to_string();
         let receipt = from.call(to(&key, &Pay::Now)).await.unwrap();
+        if is_unlinked() {
+            return [from, to_node].iter().all(|it| it.hash_ring().len() == 2);
+        }
         receipt.is_direct && receipt.node == to_node.id().as_str()
     })
     .await;
@@ -438,7 +444,8 @@ async fn a_call_fails_only_if_callers_hold_all_places_that_it_needs() {
         let shop = Shop::new();
         let node = |name: &str| shop.builder(name).slots(1).job(caller).actor::<Till, Pay>();
         let a = node("a").start().await.unwrap();
-        let b = node("b").seed(a.gossip_addr().to_string()).start().await.unwrap();
+        let b =
+            node("b").seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
         a.set_limit(target.clone(), Limit::new().concurrency(2)).await.unwrap();
         let jobs = [(&a, true), (&b, both_call)]
             .map(|(node, calls)| node.call(Enqueue::new(&Export { calls })));

@@ -284,6 +284,10 @@ async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
 
 #[actix::test]
 async fn calls_fail_during_a_partition_and_work_after_it() {
+    if meshwork_test_support::is_unlinked() {
+        // There is no link to cut.
+        return;
+    }
     let (log, links) = (Log::default(), LinkTable::default());
     let [a, b] = pair(&log, Mesh::builder("b").links(Arc::new(links.clone()))).await;
     echo(&b, "").await.unwrap();

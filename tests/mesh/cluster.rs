@@ -17,6 +17,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::store::{Leases, Reap, Register};
 use meshwork_test_support::specimens::key;
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{is_unlinked, unless_unlinked};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -95,6 +96,15 @@ async fn all_see(node: &Mesh, count: usize) {
     let mut events = node.events();
     while node.members().present().count() != count {
         events.next().await.expect("the node lives");
+    }
+}
+
+/// Waits until `node` knows `count` nodes, in a test that also runs without links.
+async fn knows(node: &Mesh, count: usize) {
+    if is_unlinked() {
+        eventually("the ring has all nodes", async || node.hash_ring().len() == count).await;
+    } else {
+        all_see(node, count).await;
     }
 }
 
@@ -227,7 +237,14 @@ async fn failing_node_is_quarantined_until_it_is_repaired() {
     }
     let store = shared_store();
     let builder = |id| Mesh::builder(id).store(store.clone()).slots(2).job(save);
-    let nodes = start_each(["a", "b", "c"].into_iter().map(builder), 3).await;
+    let mut nodes: Vec<Mesh> = Vec::new();
+    for id in ["a", "b", "c"] {
+        let seeds = nodes.first().map(|seed| seed.gossip_addr().to_string());
+        nodes.push(builder(id).seeds(unless_unlinked(seeds)).start().await.unwrap());
+    }
+    for node in &nodes {
+        knows(node, 3).await;
+    }
     let broken = &nodes[1];
     let mut events = broken.job_events(100_000);
     // Returns the nodes on which a round of jobs has succeeded.
@@ -528,8 +545,9 @@ async fn a_node_without_slots_enqueues_and_runs_nothing() {
     let front = node("front", &store).slots(0).start().await.unwrap();
     let seed = front.gossip_addr().to_string();
     // It does not steal, so what it runs it has claimed.
-    let back = node("back", &store).seed(seed).stealing(false).start().await.unwrap();
-    all_see(&front, 2).await;
+    let back =
+        node("back", &store).seeds(unless_unlinked([seed])).stealing(false).start().await.unwrap();
+    knows(&front, 2).await;
     for enqueue in [Enqueue::new(&Nap { ms: 0 }), Enqueue::new(&Nap { ms: 0 }).pinned()] {
         let ticket = front.enqueue(enqueue).await.unwrap();
         assert_eq!(front.outcome(&ticket).await, Ok(Outcome::Succeeded("back".into())));
@@ -558,7 +576,7 @@ async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
     let enqueue = Enqueue::new(&Rare).max_attempts(1);
     let ticket = without.enqueue(enqueue).await.unwrap();
     let seed = without.gossip_addr().to_string();
-    let with = node("with", &store).job(rare).seed(seed).start().await.unwrap();
+    let with = node("with", &store).job(rare).seeds(unless_unlinked([seed])).start().await.unwrap();
     assert_eq!(without.outcome(&ticket).await, Ok(Outcome::Succeeded(1)));
     shut_down_all(&[without, with]).await;
 }

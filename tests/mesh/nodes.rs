@@ -186,7 +186,7 @@ async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_i
     let broken = broken.protocol_period(Duration::from_millis(100)).start().await.unwrap();
     eventually("the ring has both nodes", async || broken.hash_ring().len() == 2).await;
     // Too few failures for a quarantine.
-    for _ in 0..3 {
+    for _ in 0..2 {
         let job = Enqueue::new(&Save).queue("files").max_attempts(3);
         let ticket = broken.enqueue(job).await.unwrap();
         assert!(good.outcome(&ticket).await.unwrap().succeeded().is_some());

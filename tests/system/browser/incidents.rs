@@ -9,6 +9,7 @@ use meshwork_actors::store::rollups::Writer;
 use meshwork_protocol::history::{Figures, Mark, MarkKind, Rollup, Table};
 use meshwork_test_support::stores::start_sqlite;
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{is_unlinked, unless_unlinked};
 
 use super::shop::{charge, failing, node, open, until_stored};
 
@@ -16,8 +17,14 @@ use super::shop::{charge, failing, node, open, until_stored};
 async fn pair(folder: &tempfile::TempDir, second: &str) -> (Mesh, Mesh) {
     let node = |id| node(id).store(Store::sqlite(folder.path().join("jobs.db")));
     let first = node("web").start().await.unwrap();
-    let second = node(second).seed(first.gossip_addr().to_string()).start().await.unwrap();
-    eventually("the nodes have met", async || first.members().present().count() == 2).await;
+    let second = node(second)
+        .seeds(unless_unlinked([first.gossip_addr().to_string()]))
+        .start()
+        .await
+        .unwrap();
+    let known =
+        || if is_unlinked() { first.hash_ring().len() } else { first.members().present().count() };
+    eventually("the nodes have met", async || known() == 2).await;
     (first, second)
 }
 

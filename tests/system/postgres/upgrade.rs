@@ -13,6 +13,7 @@ use meshwork::{JobId, PostgresOptions, Ticket};
 use meshwork_actors::store::postgres::{MIGRATIONS, Migration, migrate_to};
 use meshwork_test_support::stores::SERVER;
 use meshwork_test_support::wait::eventually;
+use meshwork_test_support::{is_unlinked, unless_unlinked};
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::database;
@@ -44,7 +45,8 @@ async fn rolling_upgrade_under_load_loses_and_repeats_nothing() {
     let url = SERVER.url(&database);
     let start = async |n: usize, ahead: u8, seed: Option<&Mesh>| {
         let builder = Mesh::builder(format!("n{n}")).store(Store::postgres(&url).unwrap());
-        let builder = builder.seeds(seed.map(|seed| seed.gossip_addr().to_string()));
+        let builder =
+            builder.seeds(unless_unlinked(seed).map(|seed| seed.gossip_addr().to_string()));
         builder
             .wire_versions_ahead(ahead)
             .slots(2)
@@ -78,7 +80,10 @@ async fn rolling_upgrade_under_load_loses_and_repeats_nothing() {
             let migrations = [MIGRATIONS, &NEXT_RELEASE].concat();
             migrate_to(&PostgresOptions::new(&url).unwrap(), &migrations).await.unwrap();
             nodes[n] = start(n, 1, Some(&other)).await;
-            let is_whole = |node: &Mesh| node.members().present().count() == 3;
+            let is_whole = |node: &Mesh| {
+                node.hash_ring().len() == 3
+                    && (is_unlinked() || node.members().present().count() == 3)
+            };
             eventually("old and new nodes form one mesh", async || nodes.iter().all(is_whole))
                 .await;
             let ran = nodes.each_ref().map(|node| node.metrics().local_pops);

@@ -8,12 +8,13 @@ use meshwork_protocol::sim::invariants::finished;
 use meshwork_protocol::sim::jobs::{Act, JobsConfig, Play};
 use meshwork_protocol::sim::{Faults, Order, Sabotage, StoreFaults, World, for_seeds};
 
-use super::jobs_common::{TERM, calm, ms, settle, small, swim};
+use super::jobs_common::{TERM, calm, ms, settle, small, swim, unlink_some};
 
 const NODES: usize = 3;
 
 fn mesh(seed: u64, config: JobsConfig) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), NODES);
+    unlink_some(&mut world, seed);
     world.run_for(ms(1_000));
     world
 }

@@ -10,10 +10,13 @@ use meshwork_protocol::sim::{Faults, Order, World, for_seeds};
 use meshwork_protocol::store::QueueSet;
 
 use super::chaos::chaos_with;
-use super::jobs_common::{mail, ms, settle, small, swim};
+use super::jobs_common::{mail, ms, settle, small, swim, unlink};
 
 fn mesh(seed: u64, queues: &[QueueSet]) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 0);
+    if meshwork_test_support::is_unlinked() {
+        unlink(&mut world);
+    }
     for (host, queues) in queues.iter().enumerate() {
         world.add(&format!("n{host}"), &["10.0.0.1:7946"]);
         world.serve_only(host, queues.clone());
