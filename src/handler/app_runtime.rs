@@ -96,8 +96,8 @@ impl AppRuntime {
     /// `tokio::spawn` tasks that it creates.
     ///
     /// A connection works only while the runtime that opened it runs. Each worker of actix-web has a
-    /// runtime that ends with the server, before the node's jobs have finished. Wrap the requests in this
-    /// method if they share a connection pool with jobs.
+    /// runtime that ends with the server, and [`Mesh::serve`](crate::Mesh::serve) cannot always finish the
+    /// node's work before that. Wrap the requests in this method if they share a pool with handlers.
     ///
     /// # Examples
     ///

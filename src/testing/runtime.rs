@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix_rt::System;
 use actix_rt::time::{Instant, sleep_until};
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use meshwork_actors::jobs::attempt::TEST_TIMER;
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
@@ -46,7 +46,7 @@ fn is_paused() -> bool {
 ///
 /// That clock jumps to the next timer whenever the handler awaits another thread, such as the store's. So
 /// this sets no timer until the attempt is stuck, and relies on being polled together with the handler.
-fn time_limit(limit: Duration) -> LocalBoxFuture<'static, ()> {
+fn time_limit(limit: Duration) -> BoxFuture<'static, ()> {
     let Some(deadline) = Instant::now().checked_add(limit) else {
         return Box::pin(std::future::pending());
     };

@@ -9,8 +9,8 @@ use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::stage::{Codecs, Stage};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
-    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer, ReadExclusions,
-    ReadQuarantined,
+    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStarts, PauseStealer,
+    ReadExclusions, ReadQuarantined,
 };
 use meshwork_actors::jobs::result_collector::ResultCollector;
 use meshwork_actors::membership::gossip_socket::Bound;
@@ -93,6 +93,7 @@ pub(crate) struct Wired {
     pub(crate) report: ReportRecipients,
     pub(crate) members: Addr<MembershipStore>,
     pub(crate) round_trips: Recipient<ReadRoundTrips>,
+    pub(crate) pause_starts: Recipient<PauseStarts>,
     pub(crate) pause_stealer: Recipient<PauseStealer>,
     pub(crate) set_keyring: Recipient<SetKeyring>,
     pub(crate) keyring: Arc<ArcSwap<Keyring>>,
@@ -250,6 +251,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     let (members, ring_keeper) =
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
     let round_trips = unstarted.membership.prober.addr().recipient();
+    let pause_starts = unstarted.jobs.executor.addr().recipient();
     let pause_stealer = unstarted.jobs.stealer.addr().recipient();
     let singletons = unstarted.singletons.addr().recipient();
     let set_keyring = unstarted.membership.socket.addr().recipient();
@@ -326,6 +328,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         report,
         members,
         round_trips,
+        pause_starts,
         pause_stealer,
         set_keyring,
         keyring,

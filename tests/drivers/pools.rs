@@ -75,8 +75,17 @@ impl Pools {
 
 #[actix::test]
 async fn a_job_keeps_the_connections_that_a_request_has_opened() {
+    stop_during_a_job(false).await;
+}
+
+#[actix::test]
+async fn entered_requests_leave_their_connections_to_an_awaited_job() {
+    stop_during_a_job(true).await;
+}
+
+/// If the job is awaited, the server stops first, and only `AppRuntime::enter` keeps the connections.
+async fn stop_during_a_job(is_awaited: bool) {
     async fn hold(_: Double, pools: Data<Arc<Pools>>, cx: JobContext) -> Result<u64, JobError> {
-        // `serve` begins the node's shutdown after the server's.
         pools.use_across(cx.shutting_down()).await;
         Ok(0)
     }
@@ -89,7 +98,8 @@ async fn a_job_keeps_the_connections_that_a_request_has_opened() {
     let mesh = Mesh::on(store).data(pools.clone()).job(hold).start().await.unwrap();
     let (runtime, shared) = (AppRuntime::current(), web::Data::from(pools.clone()));
     let server = HttpServer::new(move || {
-        let runtime = runtime.clone();
+        // Entering the runtime of the worker changes nothing.
+        let runtime = if is_awaited { runtime.clone() } else { AppRuntime::current() };
         let app = App::new().app_data(shared.clone()).route("/", web::get().to(request));
         app.wrap_fn(move |request, next| runtime.enter(next.call(request)))
     });
@@ -99,9 +109,12 @@ async fn a_job_keeps_the_connections_that_a_request_has_opened() {
     let handle = server.handle();
     let user = async {
         assert_eq!(client().get(url).send().await.unwrap().text().await.unwrap(), "ok");
-        mesh.enqueue(Enqueue::new(&Double(0))).await.unwrap();
+        let ticket = mesh.enqueue(Enqueue::new(&Double(0))).await.unwrap();
         tokio::time::timeout(LIMIT, pools.in_use.notified()).await.unwrap();
         assert_eq!(mesh.drain_node(mesh.id()).await, Ok(true));
+        if is_awaited {
+            _ = mesh.outcome(&ticket).await;
+        }
     };
     let (served, ()) = tokio::join!(mesh.serve(server, move || handle.stop(true), LIMIT), user);
     assert!(matches!(served, Ok((Some(Ok(())), _))));

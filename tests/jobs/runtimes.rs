@@ -11,6 +11,7 @@ use meshwork::{AnyError, AppRuntime, CallError, DurableActor, DurableContext, Ha
 use meshwork_test_support::wait::{LIMIT, eventually};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, block_in_place, spawn_local};
 use tokio::time::timeout;
@@ -166,6 +167,33 @@ async fn a_runtime_that_has_shut_down_causes_a_retry() {
     let handle = AppRuntime::from(runtime.handle().clone());
     runtime.shutdown_background();
     assert!(handle.run(async { Ok(()) }).await.unwrap_err().is_retry());
+}
+
+#[actix::test]
+async fn serve_accepts_jobs_but_starts_none_until_the_server_has_stopped() {
+    async fn last(
+        _: Plain,
+        cx: JobContext,
+        log: Data<UnboundedSender<u32>>,
+    ) -> Result<u32, JobError> {
+        log.send(1)?;
+        cx.shutting_down().await;
+        cx.mesh()?.enqueue(Enqueue::new(&Plain)).await?;
+        log.send(2)?;
+        Ok(0)
+    }
+    let (log, mut events) = unbounded_channel::<u32>();
+    let node = Mesh::on(Store::memory()).slots(2).data(log.clone()).job(last);
+    let mesh = node.start().await.unwrap();
+    mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
+    assert_eq!(events.recv().await, Some(1));
+    let server = async {
+        assert_eq!(mesh.drain_node(mesh.id()).await, Ok(true));
+        assert_eq!([events.recv().await, events.recv().await], [Some(2), Some(3)]);
+        mesh.enqueue(Enqueue::new(&Plain)).await.unwrap();
+    };
+    let (served, report) = mesh.serve(server, async || log.send(3), HOUR).await.unwrap();
+    assert!(served.is_some() && report.finished && events.is_empty());
 }
 
 #[actix::test]

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, Shared};
+use futures_util::future::{BoxFuture, LocalBoxFuture, Shared};
 use meshwork_protocol::fair::Tenants;
 use meshwork_protocol::id::Generation;
 use meshwork_protocol::job::{AttemptEnd, JobSpec};
@@ -248,7 +248,7 @@ async fn cancelled_for(mut cancelled: watch::Receiver<bool>, grace: Duration) {
 
 tokio::task_local! {
     /// Replaces the timer of attempts in a test that has paused tokio's clock.
-    pub static TEST_TIMER: fn(Duration) -> LocalBoxFuture<'static, ()>;
+    pub static TEST_TIMER: fn(Duration) -> BoxFuture<'static, ()>;
 }
 
 /// The end of an attempt that may take so long; what `run` fails with is a panic's text.

@@ -245,6 +245,11 @@ pub struct CancelJobs(pub Vec<JobId>);
 #[rtype(result = "()")]
 pub struct AwaitIdle;
 
+/// Makes `TenantExecutor` stop or resume starting jobs. The reply is `true` while handlers are running.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub struct PauseStarts(pub bool);
+
 /// A message that waits for the outcome of the job with the given id.
 ///
 /// Send it to the recipient at `Mesh::outcomes`. The reply arrives when the job has finished, on

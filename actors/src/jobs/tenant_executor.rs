@@ -7,7 +7,7 @@
 //!
 //! - [`Run`] and [`Finished`] from the deque owner;
 //! - [`CancelAll`] when the lease is lost or a drain times out;
-//! - [`AwaitIdle`] during a drain;
+//! - [`PauseStarts`] before a drain, and [`AwaitIdle`] during it;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] from the lease keeper;
 //! - [`Answered`] from the shards, and [`ChangeSlot`] from their flows.
 //!
@@ -38,7 +38,7 @@ use tokio::sync::{oneshot, watch};
 use crate::jobs::attempt::{Alive, Polling};
 use crate::jobs::messages::{
     Answered, AuditClaims, AwaitIdle, Begin, CancelAll, CancelClaims, ChangeSlot, DisownClaims,
-    Finished, JobEvent, JobEvents, NewHandler, Reports, Run, Slots,
+    Finished, JobEvent, JobEvents, NewHandler, PauseStarts, Reports, Run, Slots,
 };
 use crate::jobs::records;
 use crate::jobs::runner::{Attempt, Extensions, Handlers};
@@ -525,6 +525,19 @@ impl Handler<DisownClaims> for TenantExecutor {
 
     fn handle(&mut self, DisownClaims(claims): DisownClaims, ctx: &mut Self::Context) {
         self.input(Input::Disowned(claims), ctx);
+    }
+}
+
+impl Handler<PauseStarts> for TenantExecutor {
+    type Result = MessageResult<PauseStarts>;
+
+    fn handle(
+        &mut self,
+        PauseStarts(paused): PauseStarts,
+        ctx: &mut Self::Context,
+    ) -> Self::Result {
+        self.input(Input::Paused(paused), ctx);
+        MessageResult(self.driver.machine().is_busy())
     }
 }
 

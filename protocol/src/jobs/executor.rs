@@ -145,6 +145,8 @@ pub struct Executor {
     solitude: Solitude,
     /// The last value of [`Report::Isolating`].
     is_isolating: bool,
+    /// See [`Input::Paused`].
+    is_paused: bool,
     peers: Option<Arc<Peers>>,
     /// May run, and wait for a slot; the oldest first.
     ready: VecDeque<Serial>,
@@ -186,6 +188,7 @@ impl Executor {
             is_flush_requested: false,
             solitude: Solitude::default(),
             is_isolating: false,
+            is_paused: false,
             peers: None,
             ready: VecDeque::new(),
             kept: KeptSlots::default(),
@@ -239,6 +242,16 @@ impl Executor {
         self.credits.granted()
     }
 
+    /// Returns `true` if a handler is running, or will run even during a pause.
+    pub fn is_busy(&self) -> bool {
+        self.jobs.values().any(|held| {
+            matches!(
+                held.stage,
+                Stage::Starting { .. } | Stage::Ready { .. } | Stage::Running { .. }
+            )
+        })
+    }
+
     /// Returns `true` if a suspect keeps other jobs from starting.
     pub fn is_solitary(&self) -> bool {
         self.solitude.is_active()
@@ -261,7 +274,7 @@ impl Executor {
         let serial = self.hold(now, assignment, None, true);
         if runs && !is_started {
             self.waiting.push_back(serial);
-        } else if runs && self.solitude.leaves_room(now, serial, &self.shards) {
+        } else if runs && !self.is_paused && self.solitude.leaves_room(now, serial, &self.shards) {
             self.make_ready(now, serial);
         } else {
             self.give_back([serial]);
@@ -337,6 +350,9 @@ impl Executor {
     fn start_waiting(&mut self, now: Instant) {
         self.deferred_until = None;
         self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
+        if self.is_paused {
+            return;
+        }
         while let (Some(&serial), Some(&last)) = (self.waiting.front(), self.waiting.back()) {
             if let Some(Held { job, is_urgent, stage: Stage::Waiting { since }, .. }) =
                 self.jobs.get(&serial)
@@ -362,14 +378,14 @@ impl Executor {
         }
     }
 
-    /// While a suspect runs alone, releases the waiting jobs that peers can run.
+    /// During a pause, or while a suspect runs alone, releases the waiting jobs that peers can run.
     fn review_isolation(&mut self, now: Instant) {
-        if self.is_isolating && self.waiting.is_empty() {
+        if self.is_isolating && self.solitude.is_active() && self.waiting.is_empty() {
             // Ends an isolation whose time is up, although no job is waiting here.
             self.solitude.leaves_room(now, Serial(self.next_serial - 1), &self.shards);
         }
-        let peers =
-            self.peers.as_ref().filter(|peers| self.solitude.is_active() && !peers.is_empty());
+        let starts_none = self.is_paused || self.solitude.is_active();
+        let peers = self.peers.as_ref().filter(|peers| starts_none && !peers.is_empty());
         let peers = peers.filter(|_| !self.closed).cloned();
         if std::mem::replace(&mut self.is_isolating, peers.is_some()) != peers.is_some() {
             self.report(Report::Isolating(self.is_isolating));
@@ -1012,7 +1028,7 @@ impl Executor {
     }
 
     fn grant_credits(&mut self) {
-        let more = self.credits.grant(self.in_hand);
+        let more = if self.is_paused { 0 } else { self.credits.grant(self.in_hand) };
         if more > 0 || !self.left.is_empty() {
             let (left, pace) = (std::mem::take(&mut self.left), self.credits.pace());
             self.report(Report::Credit { more, left, pace });
@@ -1182,6 +1198,11 @@ impl Machine for Executor {
                 self.give_back(ready);
                 self.tell_idle();
             }
+            Input::Paused(is_paused) => {
+                if std::mem::replace(&mut self.is_paused, is_paused) && !is_paused {
+                    self.request_flush();
+                }
+            }
             Input::Flush => self.flush(now),
         }
         self.start_waiting(now);
@@ -1221,7 +1242,7 @@ impl Machine for Executor {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let again = self.record_again.front().map(|(at, _)| *at);
-        let is_awaited = self.is_isolating || !self.waiting.is_empty();
+        let is_awaited = !self.is_paused && (self.is_isolating || !self.waiting.is_empty());
         let first = self.solitude.poll_timeout(&self.shards).filter(|_| is_awaited);
         let ends = self.outbox.poll_timeout().filter(|_| !self.is_flush_requested);
         let kept = self.kept.poll_timeout();

@@ -106,7 +106,7 @@ pub(super) async fn readiness(
     let lease = store.call(LeaseOf { node: identity.node.clone() });
     let lease = async { tokio::try_join!(lease, store.call(CheckWrites)) };
     let (lease, works) = tokio::join!(timeout(ANSWER_LIMIT, lease), answers(work));
-    let running = match (shutdown.has_stopped(), shutdown.is_requested()) {
+    let running = match (shutdown.has_stopped(), shutdown.is_announced()) {
         (true, _) => (false, "the node has stopped"),
         (false, true) => (false, "the node is draining"),
         (false, false) if !works => (false, "the thread that accepts jobs is not responding"),

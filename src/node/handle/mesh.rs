@@ -17,8 +17,8 @@ use meshwork_actors::jobs::batch::{Batch, Tickets};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{
-    Await, AwaitWithin, JobDelivery, OutcomeError, PauseStealer, ReadDepths, ReadQuarantined,
-    ReadUnserved, SubscribeJobs,
+    Await, AwaitWithin, JobDelivery, OutcomeError, PauseStarts, PauseStealer, ReadDepths,
+    ReadQuarantined, ReadUnserved, SubscribeJobs,
 };
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
@@ -62,6 +62,7 @@ use crate::node::handle::sample::Sample;
 use crate::node::lifecycle::drain::End;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::Started;
+use crate::node::lifecycle::pause::Pause;
 use crate::node::lifecycle::remote_drain::{DrainWatch, RemoteDrain};
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
@@ -123,6 +124,8 @@ struct Inner {
     history: Arc<Recorder>,
     enqueuer: Enqueuer,
     stored_calls: broadcast::Sender<JobId>,
+    /// Has one clone for each caller that awaits an outcome.
+    callers: Arc<()>,
     seeds: usize,
     /// Weak, for a value may hold this handle.
     late: Weak<LateData>,
@@ -152,6 +155,7 @@ pub(crate) struct Instruments {
 }
 
 struct Handles {
+    pause_starts: Recipient<PauseStarts>,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -238,7 +242,7 @@ impl Mesh {
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
-        let shutdown = Shutdown { requested: shutdown, stopped };
+        let shutdown = Shutdown { requested: shutdown, announced: started.announced, stopped };
         let remote_drain = RemoteDrain::new(wired.drain_requested);
         actix_rt::spawn(remote_drain.clone().obey(shutdown.clone(), drain_limit));
         let enqueuer = wired.enqueuer;
@@ -253,6 +257,7 @@ impl Mesh {
         });
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
+            pause_starts: wired.pause_starts,
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -287,6 +292,7 @@ impl Mesh {
             enqueuer,
             stored_calls: broadcast::Sender::new(EVENTS_WAITING),
             seeds,
+            callers: Arc::default(),
             late: started.late,
             started: Clock.now(),
             arbiters: named,
@@ -613,6 +619,7 @@ impl Mesh {
         ticket: &Ticket<J>,
     ) -> Result<Outcome<J::Output>, OutcomeError> {
         crate::durable::calls::may_await()?;
+        let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes.send(Await(ticket.id())).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
     }
@@ -646,6 +653,7 @@ impl Mesh {
         limit: Duration,
     ) -> Result<Option<Outcome<J::Output>>, OutcomeError> {
         crate::durable::calls::may_await()?;
+        let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes_within.send(AwaitWithin(ticket.id(), limit)).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.map(TryInto::try_into).transpose()
     }
@@ -1169,8 +1177,12 @@ impl Mesh {
     /// signal, and it still takes two signals to stop immediately.
     ///
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
-    /// first, which aborts every running handler. If the requests of an actix-web server share a connection
-    /// pool with jobs, wrap them in [`AppRuntime::enter`](crate::AppRuntime::enter).
+    /// first, which aborts every running handler.
+    ///
+    /// Stopping an actix-web server closes the pooled connections that its requests have opened. With such
+    /// a server, or in an actix `System`, the node therefore stops starting jobs and lets the running ones
+    /// finish before it calls `stop`. That pause ends after three quarters of `deadline`, or when a caller
+    /// awaits an outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) covers those cases too.
     ///
     /// Returns the server's output, or `None` if the server did not finish in time, together with
     /// the shutdown report.
@@ -1206,7 +1218,9 @@ impl Mesh {
         S: Future,
         F: Future,
     {
-        serve::serve(&self.0.shutdown, self.watch_drain(), server, stop, deadline).await
+        let Inner { shutdown, wired, callers, .. } = &*self.0;
+        let pause = Pause { shutdown, executor: &wired.pause_starts, callers };
+        serve::serve(pause, self.watch_drain(), server, stop, deadline).await
     }
 
     pub(crate) fn watch_drain(&self) -> DrainWatch {

@@ -119,7 +119,9 @@ pub(crate) struct Runners {
 /// A node whose actors are running, before it has a handle.
 pub(crate) struct Started {
     pub(crate) late: Weak<LateData>,
-    /// By which it is told to shut down, and its handlers with it.
+    /// Notifies handlers of a shutdown.
+    pub(crate) announced: watch::Sender<Option<Instant>>,
+    /// Requests a shutdown.
     pub(crate) shutdown: watch::Sender<Option<Instant>>,
     /// Where handlers say how far they are.
     pub(crate) progress: Arc<ProgressBoard>,
@@ -181,7 +183,8 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<ProgressBoard>(), progress.clone());
     let late = Arc::<LateData>::default();
     program.data.insert(TypeId::of::<LateData>(), late.clone());
-    let (shutdown, requested) = watch::channel(None);
+    let shutdown = watch::Sender::new(None);
+    let (announced, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
     let Registered { handlers, here, all, known, max_attempts, limits, chunks, types, codecs } =
         program.handlers.register(&program.data, config.slots)?;
@@ -365,6 +368,7 @@ pub(crate) async fn start_actors(
     };
     let started = Started {
         late: Arc::downgrade(&late),
+        announced,
         shutdown,
         progress,
         reason,

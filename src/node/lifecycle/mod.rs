@@ -5,6 +5,7 @@ pub(super) mod error;
 pub(super) mod join;
 pub(super) mod launch;
 mod machines;
+pub(super) mod pause;
 mod predecessor;
 pub(super) mod registrations;
 pub(super) mod remote_drain;

@@ -1,28 +1,33 @@
 //! Runs the user's server alongside a node. On a signal or a drain request, stops the server first
-//! and the node second.
+//! and the node second. Before it stops an actix-web server, it lets the running jobs finish.
 
+use std::any::type_name;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::join;
 use meshwork_actors::platform::signals::{Signal, SignalKind};
 use meshwork_actors::runtime::clock::Clock;
 
+use crate::node::lifecycle::pause::Pause;
 use crate::node::lifecycle::remote_drain::DrainWatch;
-use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
+use crate::node::lifecycle::shutdown::ShutdownReport;
 
 /// Implements [`Mesh::serve`](crate::Mesh::serve).
 pub(crate) async fn serve<S: Future, F: Future>(
-    shutdown: &Shutdown,
+    pause: Pause<'_>,
     mut drain: DrainWatch,
     server: S,
     stop: impl FnOnce() -> F,
     deadline: Duration,
 ) -> io::Result<(Option<S::Output>, ShutdownReport)> {
+    let shutdown = pause.shutdown;
     let mut signals = Signals::new()?;
     let mut server = std::pin::pin!(server);
     let mut awaits_first_signal = false;
-    let served = tokio::select! {
+    let mut served = tokio::select! {
         served = &mut server => Some(served),
         () = signals.next() => None,
         () = drain.requested() => {
@@ -39,11 +44,24 @@ pub(crate) async fn serve<S: Future, F: Future>(
     };
     let mut second_signal = std::pin::pin!(second_signal);
     let until = Clock.now() + deadline;
+    if served.is_none() && may_be_actix_web::<S, F>() {
+        tokio::select! {
+            output = &mut server => served = Some(output),
+            () = pause.begin(until) => {}
+            () = actix_rt::time::sleep(deadline / 4 * 3) => {}
+            _ = shutdown.wait() => {}
+            () = &mut second_signal => {
+                _ = join(stop(), &mut server).now_or_never();
+                return Ok((None, shutdown.run(Duration::ZERO).await.into_result()?));
+            }
+        }
+    }
+    let limit = (deadline / 2).min(until.saturating_since(Clock.now()) / 4 * 3);
     let served = match served {
         Some(served) => Some(served),
         None => tokio::select! {
-            (_, served) = futures_util::future::join(stop(), &mut server) => Some(served),
-            () = actix_rt::time::sleep(deadline / 2) => None,
+            (_, served) = join(stop(), &mut server) => Some(served),
+            _ = join(actix_rt::time::sleep(limit), pause.end_on_demand(limit / 2)) => None,
             () = &mut second_signal => {
                 return Ok((None, shutdown.run(Duration::ZERO).await.into_result()?));
             }
@@ -55,6 +73,11 @@ pub(crate) async fn serve<S: Future, F: Future>(
         () = second_signal => shutdown.run(Duration::ZERO).await,
     };
     Ok((served, report.into_result()?))
+}
+
+/// The server is an opaque future, so this is a guess. A false positive only delays its stop.
+fn may_be_actix_web<S, F>() -> bool {
+    actix_rt::System::is_registered() || type_name::<(S, F)>().contains("actix_server::")
 }
 
 /// The signals that ask a program to end.

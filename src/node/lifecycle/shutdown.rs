@@ -69,6 +69,8 @@ pub(crate) struct Stopped {
 pub(crate) struct Shutdown {
     /// The earliest deadline that any caller has requested for running handlers.
     pub(crate) requested: watch::Sender<Option<Instant>>,
+    /// The deadline as handlers and the readiness check see it. `serve` may set it before the request.
+    pub(crate) announced: watch::Sender<Option<Instant>>,
     pub(crate) stopped: watch::Receiver<Option<Stopped>>,
 }
 
@@ -104,6 +106,12 @@ impl Shutdown {
             }
             is_sooner
         });
+        self.announce(None);
+    }
+
+    /// Notifies handlers of the requested deadline, or else of the `expected` one.
+    pub(crate) fn announce(&self, expected: Option<Instant>) {
+        self.announced.send_modify(|it| *it = self.requested.borrow().or(expected));
     }
 
     /// Waits until the node has stopped, for any reason.
@@ -114,8 +122,8 @@ impl Shutdown {
         stopped.unwrap_or(Stopped { reason: StopReason::SystemEnded, shutdown: None })
     }
 
-    pub(crate) fn is_requested(&self) -> bool {
-        self.requested.borrow().is_some()
+    pub(crate) fn is_announced(&self) -> bool {
+        self.announced.borrow().is_some()
     }
 
     pub(crate) fn has_stopped(&self) -> bool {

@@ -27,7 +27,8 @@ impl Job for Slow {
     type Output = ();
 }
 
-async fn slow(Slow { ms }: Slow) -> Result<(), JobError> {
+async fn slow(Slow { ms }: Slow, cx: JobContext) -> Result<(), JobError> {
+    actix::spawn(async move { cx.shutting_down().map(|()| println!("notified")).await });
     println!("begun");
     tokio::time::sleep(Duration::from_millis(ms)).await;
     println!("ended");
@@ -46,8 +47,7 @@ fn program_with_a_server(arguments: &[&str]) {
         if way == "serve" {
             let server = server.disable_signals().run();
             let handle = server.handle();
-            let stop = move || handle.stop(true).inspect(|()| println!("stopped"));
-            let server = server.inspect(|_| println!("stopped"));
+            let stop = move || handle.stop(true);
             let served = join(mesh.serve(server, stop, deadline), say_ready()).await.0;
             let (served, report) = served.unwrap();
             println!("{served:?} {} {}", report.finished, report.retired);
@@ -109,13 +109,12 @@ fn a_second_signal_ends_it_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let mut started = start(folder.path(), "serve", 600_000);
     signal(&started.0, Signal::INT);
-    // Once the server and the request to stop it have both completed, only the handler is awaited.
-    while started.2.matches("stopped\n").count() < 2 {
+    while !started.2.contains("notified\n") {
         assert_ne!(started.1.read_line(&mut started.2).unwrap(), 0, "the process has exited");
     }
     signal(&started.0, Signal::TERM);
     let said = rest(started);
-    assert!(said.contains("Some(Ok(())) false true"), "{said}");
+    assert!(said.contains("None false true"), "{said}");
 }
 
 /// The program that everybody writes first: the server ends the `System`, and the node with it.

@@ -105,6 +105,8 @@ pub enum Input {
     /// Begin nothing more: what has not begun is the store's again. Somebody waits until no job is here,
     /// in whatever stage.
     AwaitIdle,
+    /// Stops or resumes starting jobs. During a pause, the jobs that peers can run are released.
+    Paused(bool),
     /// The answer to [`Effect::RequestFlush`]: the batched requests and credits can be sent.
     Flush,
 }

@@ -1,0 +1,66 @@
+//! Lets a node's running jobs finish while the node still accepts new ones.
+//!
+//! Each worker of actix-web has a runtime that ends with the server, and closes the pooled connections
+//! that its requests have opened. `serve` therefore stops such a server while no job is running.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Recipient;
+use actix_rt::time::sleep;
+use meshwork_actors::jobs::messages::PauseStarts;
+use meshwork_protocol::time::Instant;
+
+use crate::node::lifecycle::shutdown::Shutdown;
+
+/// How often a pause checks for running handlers and waiting callers.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// Keeps a node from starting jobs, from [`begin`](Self::begin) until it ends or is dropped.
+pub(crate) struct Pause<'a> {
+    pub(crate) shutdown: &'a Shutdown,
+    pub(crate) executor: &'a Recipient<PauseStarts>,
+    /// Has one clone for each caller that awaits an outcome.
+    pub(crate) callers: &'a Arc<()>,
+}
+
+impl Pause<'_> {
+    /// Notifies the running handlers of the shutdown, and waits until they have returned or a caller
+    /// awaits an outcome.
+    pub(super) async fn begin(&self, deadline: Instant) {
+        while !self.has_callers() && self.executor.send(PauseStarts(true)).await.unwrap_or(false) {
+            if !self.shutdown.is_announced() {
+                tracing::info!("waiting for running jobs to finish before stopping the server");
+                self.shutdown.announce(Some(deadline));
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Ends the pause once a caller awaits an outcome, because no other node may be there to run its
+    /// job. Also ends it after `limit`, for requests that await a job in some other way.
+    pub(super) async fn end_on_demand(&self, limit: Duration) {
+        let demand = async {
+            while !self.has_callers() {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        _ = actix_rt::time::timeout(limit, demand).await;
+        self.end();
+    }
+
+    fn has_callers(&self) -> bool {
+        Arc::strong_count(self.callers) > 1
+    }
+
+    fn end(&self) {
+        self.shutdown.announce(None);
+        self.executor.do_send(PauseStarts(false));
+    }
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
