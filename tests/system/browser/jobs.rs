@@ -230,7 +230,7 @@ async fn an_operator_sends_the_signal_that_a_job_waits_for_and_reads_an_actor() 
     tab.shows(".wait", "Step get 1").await;
     tab.resize(360, 1_400).await;
     tab.fits("waiting").await;
-    tab.press("#mailbox a").await;
+    tab.press("#steps [data-kind=child] a").await;
     tab.shows("#actor", "9007199254740993").await;
     tab.go("jobs?key=diary%2Fa%2Fb").await;
     tab.lists(1).await;

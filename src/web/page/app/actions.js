@@ -4,9 +4,9 @@ import { call } from "./client.js";
 import { ask } from "./dialog.js";
 import { h } from "./preact.js";
 import { ChangeButton, session } from "./session.js";
-import { shortId } from "./text.js";
+import { plural, shortId, whole } from "./text.js";
 
-/** @import { Action, Done, JobDetail, Status } from "./model.js" */
+/** @import { Action, Bar, Done, Job, JobDetail, Status } from "./model.js" */
 
 /** @type {Record<Action, { verb: string, past: string, statuses: Status[], effect: string, isDangerous?: boolean }>} */
 export const ACTIONS = {
@@ -38,6 +38,23 @@ export const ACTIONS = {
   },
 };
 
+const RESUME = { ...ACTIONS.retry, verb: "Resume", past: "resumed", effect: "A resumed flow keeps its finished steps, and goes on where it stopped. No compensation runs." };
+
+/**
+ * Returns the words for an action. A retry of halted flows is called resuming.
+ * @param {Action} action
+ * @param {boolean} [areHalted]
+ */
+export const wording = (action, areHalted) => (action === "retry" && areHalted ? RESUME : ACTIONS[action]);
+
+/**
+ * Whether an action can change a job of a list.
+ * @param {Action} action
+ * @param {Job} job
+ */
+export const applies = (action, { status, halted, waiting, due_ms }) => (action === "retry" && halted) ||
+  (ACTIONS[action].statuses.includes(status) && (action !== "run-now" || (due_ms != null && !waiting?.startsWith("waiting"))));
+
 /**
  * Returns the actions that apply to any of the statuses.
  * @param {string[]} statuses
@@ -51,8 +68,51 @@ export const actionsFor = (statuses, hasHalted) => /** @type {Action[]} */ (Obje
  * Puts the object into an action's verb: `Retry 3 jobs`, `Run 3 jobs now`.
  * @param {Action} action
  * @param {string} object
+ * @param {boolean} [areHalted] Whether all jobs are halted flows.
  */
-export const phrase = (action, object) => ACTIONS[action].verb.replace(/^\w+/, (verb) => `${verb} ${object}`);
+export const phrase = (action, object, areHalted) => wording(action, areHalted).verb.replace(/^\w+/, (verb) => `${verb} ${object}`);
+
+/** @param {number} count */
+const unfinishedChildren = (count) => (count === 1 ? "1 unfinished child" : `${whole(count)} unfinished children`);
+
+/**
+ * Lists what an action will do to the parts of a flow.
+ * @param {Action} action
+ * @param {JobDetail} job
+ */
+function consequences(action, { status, finished_ms, waiting, steps, trace }) {
+  if (trace.bars.length === 0) return [];
+  if (action === "retry") return [`Keeps ${plural(steps.filter((it) => it.result !== undefined).length, "finished step")}.`];
+  if (action === "run-now") return waiting ? ["Ends the flow's next sleep early."] : [];
+  if (finished_ms != null) return [];
+  const [least, hasChildren] = [trace.cut_short || status === "running" ? "at least " : "", trace.bars.some((it) => it.kind.startsWith("child"))];
+  return [
+    trace.attached_children > 0 && `Cancels ${least}${unfinishedChildren(trace.attached_children)}.`,
+    trace.compensations > 0 ? `Runs ${least}${plural(trace.compensations, "compensation")}, after which the flow cannot be retried.`
+      : "The flow has registered no compensation so far.",
+    hasChildren && "Cancelled descendants also run their own compensations.",
+  ];
+}
+
+/** @param {(string | false)[]} lines */
+const bullets = (lines) => lines.length > 0 && h("ul", { class: "consequences" }, lines.map((line) => line && h("li", null, line)));
+
+/**
+ * @param {string} flow
+ * @param {Bar} bar
+ */
+export function rewindButton(flow, { name, rewind }) {
+  if (!rewind || session.value?.demo) return null;
+  const children = bullets([
+    `Discards ${plural(rewind.steps, "step")}, and runs the flow again from there.`,
+    rewind.children > 0 && `Cancels ${unfinishedChildren(rewind.children)}.`,
+    "Signals that those steps have received are delivered again.",
+    "Their effects are not undone, and their compensations stay registered.",
+  ]);
+  const run = async () => /** @type {Done} */ (await call("POST", `jobs/${flow}/rewind`, { from: name })).done;
+  const onClick = () => ask({ title: `Rewind ${shortId(flow)} to step ${name}?`, verb: "Rewind flow", isDangerous: true, run, children });
+  return h(ChangeButton, { class: "rewind", onClick, children: "Rewind to here" });
+}
 
 /** @param {string} id */
 function askToRetryDependants(id) {
@@ -68,12 +128,14 @@ function askToRetryDependants(id) {
  * @param {JobDetail} job
  * @param {() => void} onDeleted
  */
-export function jobButtons({ id, handler, actions }, onDeleted) {
+export function jobButtons(job, onDeleted) {
+  const { id, handler, actions, halted, trace } = job;
   return actions.map((action) => {
     if (action === "retry-dependants") {
       return h(ChangeButton, { key: action, onClick: () => askToRetryDependants(id), children: "Retry dependants" });
     }
-    const { effect, isDangerous } = ACTIONS[action];
+    const { effect, isDangerous } = wording(action, halted);
+    const verb = phrase(action, trace.bars.length > 0 ? "flow" : "job", halted);
     async function run() {
       /** @type {Done} */
       const { done, dependants } = await (action === "delete" ? call("DELETE", `jobs/${id}`) : call("POST", `jobs/${id}/${action}`));
@@ -81,8 +143,8 @@ export function jobButtons({ id, handler, actions }, onDeleted) {
       if (action === "delete") onDeleted();
       return done;
     }
-    const title = `${phrase(action, `${handler} ${shortId(id)}`)}?`;
-    const onClick = () => ask({ title, verb: phrase(action, "job"), isDangerous, run, children: h("p", null, effect) });
-    return h(ChangeButton, { key: action, id: action, class: isDangerous ? "" : "primary", onClick, children: phrase(action, "job") });
+    const title = `${phrase(action, `${handler} ${shortId(id)}`, halted)}?`;
+    const onClick = () => ask({ title, verb, isDangerous, run, children: [h("p", null, effect), bullets(consequences(action, job))] });
+    return h(ChangeButton, { key: action, id: action, class: isDangerous ? "" : "primary", onClick, children: verb });
   });
 }

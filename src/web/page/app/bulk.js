@@ -1,6 +1,6 @@
 // The dialog of an action on many jobs: it counts them, asks, and then shows the progress.
 
-import { ACTIONS, phrase } from "./actions.js";
+import { ACTIONS, applies, phrase, wording } from "./actions.js";
 import { Failure, call, refresh } from "./client.js";
 import { Dialog, closeDialog, dialog } from "./dialog.js";
 import { conditions, statusesOf } from "./filter.js";
@@ -19,6 +19,7 @@ const IDS_MAX = 1000;
  * The jobs to change, in two forms: `count` yields the running total, and `steps` the result of each request.
  * @typedef {object} Target
  * @property {Record<string, string | undefined>} description
+ * @property {boolean} areHalted
  * @property {() => AsyncIterable<{ count: number, isExact: boolean }>} count
  * @property {() => AsyncIterable<BulkStep & { isLast: boolean }>} steps
  */
@@ -35,6 +36,7 @@ function matching(action, filter) {
   /** @type {string | undefined} */
   let start;
   return {
+    areHalted: Boolean(halted),
     description: { Status: status.join(", "), ...Object.fromEntries(conditions(filter).map(({ label, text }) => [label, text])) },
     async *count() {
       for (let count = 0, cursor = null, isExact = false; !isExact; ) {
@@ -64,9 +66,10 @@ function matching(action, filter) {
  * @returns {Target}
  */
 function selected(action, jobs) {
-  const ids = jobs.filter((job) => job.halted || ACTIONS[action].statuses.includes(job.status)).map((job) => job.id);
+  const ids = jobs.filter((job) => applies(action, job)).map((job) => job.id);
   const others = jobs.length - ids.length;
   return {
+    areHalted: jobs.every((job) => job.halted),
     description: { Selected: plural(jobs.length, "job"), "Left alone": others ? `${whole(others)}, because of their status` : undefined },
     async *count() {
       yield { count: ids.length, isExact: true };
@@ -84,7 +87,7 @@ function selected(action, jobs) {
 
 /** @param {{ action: Action, target: Target, groupSize?: number, onStart?: () => void }} props */
 function Bulk({ action, target, groupSize, onStart }) {
-  const { past, effect, isDangerous } = ACTIONS[action];
+  const { past, effect, isDangerous } = wording(action, target.areHalted);
   const [total, setTotal] = useState(/** @type {{ count: number, isExact: boolean } | undefined} */ (undefined));
   const [phase, setPhase] = useState(/** @type {"asking" | "running" | "stopping" | "stopped" | "done"} */ ("asking"));
   const [{ changed, skipped }, setProgress] = useState({ changed: 0, skipped: 0 });
@@ -147,9 +150,9 @@ function Bulk({ action, target, groupSize, onStart }) {
   }[phase];
   const share = phase === "done" ? { max: 1, value: 1 } : total?.isExact || !isActive ? { max: total?.count, value: changed + skipped } : {};
 
-  return h(Dialog, { title: `${phrase(action, jobs)}${phase === "asking" ? "?" : ""}` },
+  return h(Dialog, { title: `${phrase(action, jobs, target.areHalted)}${phase === "asking" ? "?" : ""}` },
     facts(target.description),
-    phase === "asking" && h("p", null, effect),
+    phase === "asking" && h("p", null, effect, isDangerous && " An unfinished flow cancels its children and runs its compensations."),
     phase === "asking" && groupSize !== undefined && total && (total.count > groupSize || !total.isExact) &&
       h("p", { class: "callout yellow" }, `The group lists ${plural(groupSize, "job")}. The action also covers jobs with the same error that are not in that list.`),
     phase !== "asking" && h("progress", { "aria-label": "Progress", ...share }),
@@ -160,7 +163,7 @@ function Bulk({ action, target, groupSize, onStart }) {
         phase === "asking" ? "Go back" : isActive ? "Stop" : "Close"),
       (phase === "asking" || phase === "stopped") &&
         h("button", { id: "confirm", class: isDangerous ? "danger" : "primary", "aria-disabled": !total?.count, onClick: run },
-          phase === "asking" ? phrase(action, jobs) : "Continue")));
+          phase === "asking" ? phrase(action, jobs, target.areHalted) : "Continue")));
 }
 
 /**

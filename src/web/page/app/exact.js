@@ -10,5 +10,14 @@ export function parseExactly(json) {
   return JSON.parse(json, keepDigits);
 }
 
+/**
+ * A response, with a second copy for showing the users' values in it.
+ * @template T
+ * @typedef {T & { exact: T }} Twice
+ */
+
+/** @param {string} json */
+export const parseTwice = (json) => ({ ...JSON.parse(json), exact: parseExactly(json) });
+
 /** @param {unknown} value */
 export const jsonBlock = (value) => h("pre", { tabIndex: 0 }, JSON.stringify(value, null, 2));

@@ -10,7 +10,7 @@ import { date } from "./text.js";
 /** @type {Status[]} */
 export const STATUSES = ["due", "scheduled", "running", "retrying", "succeeded", "dead", "cancelled"];
 
-/** @type {{ name: keyof Filter, label: string, maxLength?: number, isTime?: boolean, isExtra?: boolean, isHidden?: boolean }[]} */
+/** @type {{ name: keyof Filter, label: string, placeholder?: string, maxLength?: number, isTime?: boolean, isExtra?: boolean, isHidden?: boolean }[]} */
 const FIELDS = [
   { name: "queue", label: "Queue", maxLength: 64 },
   { name: "handler", label: "Handler", maxLength: 64 },
@@ -18,11 +18,14 @@ const FIELDS = [
   { name: "error", label: "Error contains", maxLength: 256 },
   { name: "arguments", label: "Arguments contain", maxLength: 256 },
   { name: "key", label: "Key", maxLength: 256, isExtra: true },
+  { name: "unique", label: "Unique key", maxLength: 256, isExtra: true },
+  { name: "metadata", label: "Metadata", placeholder: "key=value", isExtra: true },
+  { name: "waits_for", label: "Waits for", placeholder: "signal NAME", maxLength: 256, isExtra: true },
   { name: "node", label: "Node", isExtra: true },
   { name: "accepted_from_ms", label: "Enqueued from", isTime: true, isExtra: true },
   { name: "accepted_before_ms", label: "Enqueued before", isTime: true, isExtra: true },
   { name: "halted", label: "Halted", isHidden: true },
-  { name: "version", label: "Flow version", isHidden: true },
+  { name: "version", label: "Flow version", isExtra: true },
 ];
 
 /**
@@ -34,7 +37,7 @@ const FIELDS = [
 export const filterOf = (params) => Object.fromEntries(Object.entries(params).filter(([, value]) => value));
 
 /** @param {Filter} filter */
-export const statusesOf = ({ status }) => status?.split(",") ?? STATUSES;
+export const statusesOf = ({ status, waits_for }) => status?.split(",") ?? (waits_for ? ["scheduled"] : STATUSES);
 
 /**
  * Describes each condition but the status.
@@ -73,7 +76,7 @@ export function FilterForm({ view, filter, overview }) {
       const { value } = input(name);
       return [name, isTime && value ? new Date(value).getTime() : value];
     });
-    location.hash = href(view, { status: filter.status, halted: filter.halted, version: filter.version, ...Object.fromEntries(entered) });
+    location.hash = href(view, { status: filter.status, halted: filter.halted, ...Object.fromEntries(entered) });
   }
 
   /** @type {(id: string, names?: string[]) => import("preact").ComponentChildren} */
@@ -86,14 +89,15 @@ export function FilterForm({ view, filter, overview }) {
   }, h("small", null, label), text));
 
   return h("form", { id: "filter", ref: form, class: isOpen ? "open" : "", onSubmit },
-    fields.map(({ name, label, maxLength, isTime, isExtra }) => h("label", { key: name, class: isExtra ? "extra" : "" }, label,
-      h("input", { name, maxLength, type: isTime ? "datetime-local" : "text", list: `known-${name}`, autocomplete: "off", autocapitalize: "off" }))),
+    fields.map(({ name, label, maxLength, placeholder, isTime, isExtra }) => h("label", { key: name, class: isExtra ? "extra" : "" }, label,
+      h("input", { name, maxLength, placeholder, type: isTime ? "datetime-local" : "text", list: `known-${name}`, autocomplete: "off", autocapitalize: "off" }))),
     h("div", { class: "tools" },
       h("button", { class: "apply" }, "Apply"),
       h("button", { type: "button", class: "link", "aria-expanded": isOpen, onClick: () => setOpen(!isOpen) },
         h("span", { class: "on-wide" }, isOpen ? "Fewer filters" : "More filters"),
         h("span", { class: "on-narrow" }, isOpen ? "Hide filters" : "Filter…"))),
     chips.length > 0 && h("div", { class: "chips" }, chips),
+    suggestions("known-waits_for", ["any", "sleep", "signal", "children"]),
     suggestions("known-queue", overview?.queues.map((it) => it.queue)),
     suggestions("known-node", overview?.nodes.map((it) => it.node)));
 }

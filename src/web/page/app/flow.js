@@ -1,14 +1,13 @@
-// What a job waits for, its signals and children, and the state of a durable actor.
+// What a job waits for, and the state of a durable actor.
 
 import { Failure, call } from "./client.js";
 import { ask } from "./dialog.js";
 import { jsonBlock, parseExactly } from "./exact.js";
-import { Card, jobLink } from "./parts.js";
+import { Card } from "./parts.js";
 import { h } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
 import { actorHref, actorPath, withQuery } from "./route.js";
 import { ChangeButton } from "./session.js";
-import { table } from "./table.js";
 import { relative, span } from "./text.js";
 
 /** @import { Actor, Done, JobDetail } from "./model.js" */
@@ -42,20 +41,6 @@ export const openWaits = ({ id, steps, finished_ms }) => finished_ms == null && 
     h("p", null, `Step ${name} began to wait for ${awaits.join(" or ")} ${relative(at_ms)}.`, left ? ` It times out in ${span(left)}.` : ""),
     awaits.filter((it) => it.startsWith(SIGNAL)).map((it) =>
       h(ChangeButton, { key: it, onClick: () => askToSignal(id, it.slice(SIGNAL.length)), children: `Send ${it}` }))));
-
-/** @param {JobDetail} job */
-export const mailbox = ({ mailbox: rows }) => rows.length > 0 && h(Card, { id: "mailbox", title: "Signals, children and compensations" }, table({
-  label: "Mailbox",
-  rows,
-  key: (it) => `${it.source} ${it.id}`,
-  empty: null,
-  columns: [
-    { title: "Entry", class: "name", cell: (it) => h("span", null, it.source) },
-    { title: "Id", class: "name", cell: (it) => (it.source.startsWith(SIGNAL) || it.status === "registered" ? h("span", null, it.id) : jobLink(it.id)) },
-    { title: "Status", cell: (it) => it.status },
-    { title: "Added", cell: (it) => relative(it.at_ms) },
-  ],
-}));
 
 /** @param {{ path: string, address: string, tenant: string }} props */
 function ActorCard({ path, address, tenant }) {

@@ -1,6 +1,6 @@
 // The list of jobs, with its selection and the buttons that change many jobs.
 
-import { ACTIONS, actionsFor, phrase } from "./actions.js";
+import { actionsFor, applies, phrase, wording } from "./actions.js";
 import { changeMatching, changeSelected } from "./bulk.js";
 import { refresh } from "./client.js";
 import { dialog } from "./dialog.js";
@@ -11,7 +11,7 @@ import { href } from "./route.js";
 import { useSearch } from "./search.js";
 import { ChangeButton, useIsOperator } from "./session.js";
 import { table } from "./table.js";
-import { gist, plural, timeOfDay, whole } from "./text.js";
+import { capital, gist, plural, timeOfDay, whole } from "./text.js";
 
 /** @import { Filter, Job } from "./model.js" */
 /** @import { Found } from "./search.js" */
@@ -21,8 +21,8 @@ import { gist, plural, timeOfDay, whole } from "./text.js";
  * The time that matters most in the job's status.
  * @param {Job} job
  */
-function when({ status, accepted_ms, due_ms, finished_ms }) {
-  const [label, ms] = finished_ms != null ? ["finished", finished_ms] : due_ms != null && status !== "running" ? ["due", due_ms] : ["enqueued", accepted_ms];
+function when({ status, waiting, accepted_ms, due_ms, finished_ms }) {
+  const [label, ms] = finished_ms != null ? ["finished", finished_ms] : due_ms != null && status !== "running" && !waiting?.startsWith("waiting") ? ["due", due_ms] : ["enqueued", accepted_ms];
   return [h("small", null, `${label} `), time(ms)];
 }
 
@@ -44,7 +44,8 @@ function columns(filter) {
     {
       title: "Error and arguments",
       class: "wide",
-      cell: ({ error, status, arguments_preview: preview }) => [
+      cell: ({ error, status, waiting, arguments_preview: preview }) => [
+        waiting && h("p", { class: "error" }, capital(waiting.replaceAll("`", ""))),
         error && h("p", { class: status === "succeeded" ? "error muted" : "error", title: error }, gist(error)),
         preview && preview !== "null" && h("code", { class: "preview" }, preview),
       ],
@@ -99,15 +100,19 @@ export function JobList({ filter, isShown }) {
     // Without a filter, one slip would change every job in the store.
     const canChangeAll = Object.keys(filter).length > 0 && (jobs.length > 0 || next !== null);
     const statuses = next === null ? jobs.map((job) => job.status) : statusesOf(filter);
+    const awaitsEvent = /^(signal|children)/.test(filter.waits_for ?? "");
+    const ofAll = actionsFor(statuses, Boolean(filter.halted))
+      .filter((action) => (next === null ? jobs.some((job) => applies(action, job)) : action !== "run-now" || !(filter.halted || awaitsEvent)));
+    const ofChosen = actionsFor(chosen.map((job) => job.status), true).filter((action) => chosen.some((job) => applies(action, job)));
     const buttons = chosen.length > 0
-      ? actionsFor(chosen.map((job) => job.status), chosen.some((job) => job.halted)).map((action) => h(ChangeButton, {
+      ? ofChosen.map((action) => h(ChangeButton, {
         key: action,
         id: `selected-${action}`,
         onClick: () => changeSelected(action, chosen, () => select([])),
-        children: ACTIONS[action].verb,
+        children: wording(action, chosen.every((job) => job.halted)).verb,
       }))
-      : canChangeAll && actionsFor(statuses, Boolean(filter.halted)).map((action) =>
-        h(ChangeButton, { key: action, id: `all-${action}`, onClick: () => changeMatching(action, filter), children: phrase(action, "all") }));
+      : canChangeAll && ofAll.map((action) =>
+        h(ChangeButton, { key: action, id: `all-${action}`, onClick: () => changeMatching(action, filter), children: phrase(action, "all", Boolean(filter.halted)) }));
 
     return [
       h("div", { class: `list-bar ${chosen.length > 0 ? "selecting" : ""}` },

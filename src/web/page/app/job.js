@@ -3,28 +3,21 @@
 import { jobButtons } from "./actions.js";
 import { attempts } from "./attempts.js";
 import { resumeQueue } from "./controls.js";
-import { jsonBlock, parseExactly } from "./exact.js";
-import { actorState, mailbox, openWaits } from "./flow.js";
+import { jsonBlock, parseTwice } from "./exact.js";
+import { actorState, openWaits } from "./flow.js";
 import { Card, facts, jobLink, loaded, statusBadge } from "./parts.js";
 import { Fragment, h, useEffect, useState } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
 import { href, jobHref, replace } from "./route.js";
-import { table } from "./table.js";
-import { date, exactSpan, relative, span, whole } from "./text.js";
+import { date, exactSpan, relative, whole } from "./text.js";
+import { TraceCard } from "./trace.js";
 
+/** @import { Twice } from "./exact.js" */
+/** @import { Resource } from "./resource.js" */
 /** @import { Event, JobDetail, RelatedJob, Wait } from "./model.js" */
 
 /** A finished job changes only if somebody retries it. */
 const FINISHED_EVERY_MS = 15_000;
-
-/** @typedef {JobDetail & { exact: JobDetail }} Parsed `exact` is for showing the job's JSON values. */
-
-/**
- * Parses a job twice. The second copy keeps the digits of numbers that JavaScript would round, such as 64-bit ids.
- * @param {string} json
- * @returns {Parsed}
- */
-const parse = (json) => ({ ...JSON.parse(json), exact: parseExactly(json) });
 
 /** @param {Wait} wait */
 function waitLine({ kind, text, job, queue, scope }) {
@@ -39,12 +32,12 @@ function waitLine({ kind, text, job, queue, scope }) {
 
 /** @param {Event} event */
 function eventLine({ at_ms, event, node, attempt, text }) {
+  // The picture of the flow shows these.
+  if (event === "step" || event === "sleep") return null;
   const [title, colour] = {
     accepted: ["Enqueued", "muted"],
     due: ["Due", "purple"],
     failed: [`Attempt ${attempt} failed`, "red"],
-    step: [`Finished step ${text}`, "blue"],
-    sleep: [`Began sleep ${text}`, "blue"],
     succeeded: ["Succeeded", "green"],
     dead: ["Failed permanently", "red"],
     cancelled: ["Cancelled", "muted"],
@@ -52,7 +45,7 @@ function eventLine({ at_ms, event, node, attempt, text }) {
   return h("li", { class: colour },
     h("p", null, h("b", null, title), node && ` on ${node}`),
     h("small", null, `${relative(at_ms)} · ${date(at_ms)}`),
-    text && event !== "step" && event !== "sleep" && h("pre", null, text));
+    text && h("pre", null, text));
 }
 
 /**
@@ -67,25 +60,17 @@ function related(id, title, rows, hasMore) {
     hasMore && h("p", { class: "muted" }, `Only the first ${whole(rows.length)} are listed.`));
 }
 
-/** @param {Parsed} job */
-function steps({ steps, exact }) {
-  return steps.length > 0 && h(Card, { id: "steps", title: "Steps" }, table({
-    label: "Steps",
-    rows: steps.map((step, at) => ({ ...step, at, result: exact.steps[at].result })),
-    key: (it) => String(it.at),
-    empty: null,
-    columns: [
-      { title: "Step", class: "name", cell: (it) => h("span", null, it.name) },
-      { title: "Attempt", class: "number", cell: (it) => it.attempt },
-      {
-        title: "Result",
-        class: "wide",
-        cell: ({ result, error, awaits, wakes_in_ms: left }) => awaits ? `Waits for ${awaits.join(" or ")}`
-          : error !== undefined ? `No result: ${error}`
-          : left === undefined ? h("pre", null, JSON.stringify(result)) : left > 0 ? `Sleeps for another ${span(left)}` : "Has slept",
-      },
-    ],
-  }));
+/**
+ * Explains where a flow has stopped, and what can be done about it.
+ * @param {JobDetail} job
+ */
+function stopLine({ halted, handler, retry_refusal, trace: { stop } }) {
+  return (halted || stop || retry_refusal) && h("div", { id: "stop", class: "callout yellow more" },
+    h("p", null,
+      stop && [`Stopped ${stop.is_after ? "after" : "at"} step `, h("b", null, stop.step), ". "],
+      halted && "This flow is halted. Fix the cause and resume it, or cancel it to run its compensations.",
+      retry_refusal && `This job cannot be retried: ${retry_refusal}.`),
+    halted && h("a", { href: href("jobs", { status: "retrying", halted: "true", handler }) }, "Show all halted flows of this handler"));
 }
 
 /** The options that have a row or a section of their own. Any other option is shown under its name. */
@@ -107,7 +92,7 @@ function details(job) {
     Attempts: `${whole(job.attempts)} of ${whole(job.max_attempts)}`,
     Node: job.node && h("a", { href: href("nodes", { node: job.node }) }, job.node),
     Run: (job.run > 1 || job.version != null) && job.run,
-    Version: job.version,
+    Version: job.version != null && h("a", { href: href("jobs", { handler: job.handler, version: job.version }) }, job.version),
     Priority: job.priority,
     "Stored state": job.state !== job.status && job.state,
     "Replaced by": job.replaced_by && jobLink(job.replaced_by),
@@ -133,28 +118,30 @@ const progressLine = ({ done, total, note }) => h("p", { class: "more" },
 /** @param {{ id: string, listUrl: string }} props */
 export function JobView({ id, listUrl }) {
   const [isFinished, setFinished] = useState(false);
-  const resource = useResource(`jobs/${encodeURIComponent(id)}`, isFinished ? FINISHED_EVERY_MS : REFRESH_MS, parse);
-  useEffect(() => setFinished(resource.data?.finished_ms != null), [resource.data?.finished_ms]);
+  /** @type {Resource<Twice<JobDetail>>} */
+  const resource = useResource(`jobs/${encodeURIComponent(id)}`, isFinished ? FINISHED_EVERY_MS : REFRESH_MS, parseTwice);
+  const hasEnded = resource.data?.finished_ms != null && resource.data.trace.bars.every((it) => it.end_ms != null);
+  useEffect(() => setFinished(hasEnded), [hasEnded]);
 
   return h("div", { id: "job", class: "stack", tabIndex: -1 },
     h("a", { class: "back", href: listUrl }, "← Jobs"),
     loaded(resource, (job) => h(Fragment, null,
       h(Card, { title: [job.handler, " ", statusBadge(job)], tools: h("div", { class: "tools" }, jobButtons(job, () => replace(listUrl))) },
         h("code", { class: "whole-id" }, job.id),
+        job.parent && h("p", { id: "parent" }, `Child of ${job.parent.handler} `, jobLink(job.parent.id), " ", statusBadge(job.parent)),
         job.error && job.status !== "succeeded" &&
           h("pre", { id: "error", tabIndex: 0, class: `callout ${job.status === "cancelled" ? "muted" : "red"}` }, job.error),
-        job.halted && h("p", { class: "callout yellow" }, "This flow is halted. Fix the cause and retry it, or cancel it to run its compensations."),
-        job.waits_for.map(waitLine),
+        stopLine(job),
+        job.waits_for.filter((it) => !job.waiting || it.kind !== "snooze").map(waitLine),
         openWaits(job),
         job.progress && progressLine(job.progress)),
+      job.trace.bars.length > 0 && h(TraceCard, { job }),
       h("div", { class: "columns" },
         h("div", { class: "stack" },
           h(Card, { id: "arguments", title: "Arguments", tools: job.redacted && h("span", { class: "badge muted" }, "redacted") }, jsonBlock(job.exact.arguments)),
           job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
           attempts(job),
-          h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.map(eventLine))),
-          steps(job),
-          mailbox(job)),
+          h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.filter((it) => !job.waiting || it.event !== "due").map(eventLine)))),
         h("div", { class: "stack" },
           h(Card, { id: "details", title: "Details" }, details(job)),
           actorState(job.options.serial, job.tenant),

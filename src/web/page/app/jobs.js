@@ -1,4 +1,4 @@
-// The frame of the views of jobs: the search by id, the status tabs and the filter, above a list or the groups.
+// The frame of the views of jobs: the search by id or key, the status tabs and the filter, above a list or the groups.
 
 import { FilterForm, STATUSES, filterOf } from "./filter.js";
 import { actorState } from "./flow.js";
@@ -9,22 +9,25 @@ import { COUNTED, Card, countText } from "./parts.js";
 import { Fragment, h, useEffect, useRef } from "./preact.js";
 import { useResource } from "./resource.js";
 import { href, jobHref } from "./route.js";
-import { capital } from "./text.js";
+import { capital, whole } from "./text.js";
 
 /** @import { Filter, Overview } from "./model.js" */
 /** @import { Route } from "./route.js" */
 
-const ID_HINT = "Enter the whole id. Lists show only its end, and the page of a job shows all of it.";
+const ID = /^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$/i;
+const FIND_LABEL = "Job id, unique key or metadata key=value";
+const ID_HINT = "Enter a whole id or key. Lists show only the end of an id, and the page of a job shows all of it.";
 
 /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
-function openById(event) {
+function find(event) {
   event.preventDefault();
-  location.hash = jobHref(String(new FormData(event.currentTarget).get("id")).trim());
+  const text = String(new FormData(event.currentTarget).get("id")).trim();
+  location.hash = ID.test(text) ? jobHref(text) : href("jobs", { [/^[^\s=]+=[^=]/.test(text) ? "metadata" : "unique"]: text });
 }
 
-const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: openById },
-  h("input", { name: "id", required: true, pattern: "\\s*[^\\s…].*", title: ID_HINT, "aria-label": "Job id", placeholder: "Job id", autocomplete: "off" }),
-  h("button", null, "Open"));
+const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: find },
+  h("input", { name: "id", required: true, pattern: "\\s*[^\\s…].*", title: ID_HINT, "aria-label": FIND_LABEL, placeholder: FIND_LABEL, autocomplete: "off" }),
+  h("button", null, "Find"));
 
 /**
  * The tabs show counts if the overview has them, which is for all jobs and for whole queues.
@@ -32,7 +35,7 @@ const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: openById
  * @param {Filter} filter
  * @param {Overview} [overview]
  */
-function tabs(view, { status: current = "", ...rest }, overview) {
+function tabs(view, { status: current = "", halted, waits_for, ...rest }, overview) {
   const { queue, ...narrower } = rest;
   const isCounted = overview?.counted_ms != null && Object.keys(narrower).length === 0;
   const counts = isCounted && (queue ? overview.queues.find((it) => it.queue === queue) : overview.totals);
@@ -40,10 +43,13 @@ function tabs(view, { status: current = "", ...rest }, overview) {
   return h("nav", { class: "tabs", "aria-label": "Status" },
     statuses.map((status) => {
       const counted = COUNTED.find((it) => it === status);
-      return h("a", { key: status, href: href("jobs", { status, ...rest }), "aria-current": view === "jobs" && status === current ? "page" : undefined },
+      return h("a", { key: status, href: href("jobs", { status, ...rest }), "aria-current": view === "jobs" && status === current && !halted && !waits_for ? "page" : undefined },
         capital(status.replaceAll(",", " or ")) || "All",
         counts && counted && h("small", null, countText(counts, counted)));
     }),
+    h("a", { href: href("jobs", { waits_for: "any", ...rest }), "aria-current": waits_for ? "page" : undefined }, "Waiting flows"),
+    h("a", { href: href("jobs", { status: "retrying", halted: "true", ...rest }), "aria-current": halted ? "page" : undefined },
+      "Halted", counts && h("small", null, whole(counts.halted))),
     h("a", { href: href("dead", rest), "aria-current": view === "dead" ? "page" : undefined }, "Dead by error"));
 }
 

@@ -36,8 +36,11 @@ export function loaded({ data, error }, render) {
     data ? render(data) : !error && h("p", { class: "muted loading" }, "Loading…"));
 }
 
-/** @param {{ status: Status, halted?: boolean }} job */
-export const statusBadge = ({ status, halted }) => h("span", { class: `badge ${halted ? "red" : COLOURS[status]}` }, halted ? "halted" : status);
+/** @param {{ status: Status, halted?: boolean, waiting?: string | null }} job */
+export function statusBadge({ status, halted, waiting }) {
+  const [colour, text] = halted ? ["red", "halted"] : waiting ? ["blue", "waiting"] : [COLOURS[status], status];
+  return h("span", { class: `badge ${colour}` }, text);
+}
 
 /** @param {number | null | undefined} ms */
 export const time = (ms) => (ms == null ? "–" : h("time", { title: date(ms) }, relative(ms)));
