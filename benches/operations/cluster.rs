@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use meshwork::MeshBuilder;
 use meshwork::prelude::*;
 use meshwork::web::{Access, Dashboard, Listener, Serving, serve};
 use meshwork_bench_support::cluster::Cluster;
@@ -33,8 +34,12 @@ pub(crate) struct Dashboards {
 
 impl Dashboards {
     pub(crate) async fn start(store: Store) -> Self {
+        Self::start_with(store, |node| node).await
+    }
+
+    pub(crate) async fn start_with(store: Store, register: fn(MeshBuilder) -> MeshBuilder) -> Self {
         let builder = |n: usize| {
-            Mesh::builder(["a", "b"][n])
+            register(Mesh::builder(["a", "b"][n]))
                 .store(store.clone())
                 .job(async |_: Call| Ok::<_, JobError>(()))
         };

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::cluster::Dashboards;
 
-const DATABASE: &str = "operations";
+pub(crate) const DATABASE: &str = "operations";
 
 pub(crate) enum Database {
     Sqlite(TempDir),

@@ -2,14 +2,16 @@
 //! much a bulk action delays other jobs.
 //!
 //! Run with `cargo bench --bench operations [-- NAME.. --quick --json]`. The names choose stores
-//! (`sqlite`, `postgres`), sizes (`1m`, `10m`) and parts (`reads`, `bulk`, `viewers`); the default is all
-//! of each.
+//! (`sqlite`, `postgres`), sizes (`1m`, `10m`) and parts (`reads`, `bulk`, `viewers`, `pages`); the default
+//! is all of each. `pages` has a store of its own, with 1,000,000 actors and as many waiting flows.
 //! `--quick` shrinks the run to a smoke test. A full run needs 10 GB of disk space.
 
 mod bulk;
 mod cluster;
+mod crowd;
 mod database;
 mod http;
+mod pages;
 mod reads;
 mod viewers;
 
@@ -25,7 +27,7 @@ type Create = fn() -> Database;
 const STORES: [(&str, Create); 2] =
     [("sqlite", Database::sqlite), ("postgres", Database::postgres)];
 const SIZES: [(&str, u64); 2] = [("1m", 1_000_000), ("10m", 10_000_000)];
-const PARTS: [(&str, ()); 3] = [("reads", ()), ("bulk", ()), ("viewers", ())];
+const PARTS: [(&str, ()); 4] = [("reads", ()), ("bulk", ()), ("viewers", ()), ("pages", ())];
 
 /// The figures for one size of one store.
 #[derive(Default, Serialize)]
@@ -35,6 +37,7 @@ struct Figures {
     reads: Vec<reads::Read>,
     bulk: Vec<bulk::Action>,
     viewers: Option<viewers::Cost>,
+    pages: Vec<reads::Read>,
 }
 
 /// Returns the choices that are named, or all of them if none is.
@@ -44,7 +47,12 @@ fn chosen<T: Copy>(choices: &[(&'static str, T)], names: &[String]) -> Vec<(&'st
 }
 
 /// Measures one store, which grows from each size to the next.
-fn measure(mut database: Database, names: &[String], is_quick: bool) -> Vec<Figures> {
+fn measure(
+    mut database: Database,
+    names: &[String],
+    parts: &[&str],
+    is_quick: bool,
+) -> Vec<Figures> {
     let shrink = if is_quick { 100 } else { 1 };
     let (store, bulk_jobs, mut all) = (database.name(), 100_000 / shrink, Vec::new());
     for jobs in chosen(&SIZES, names).into_iter().map(|(_, jobs)| jobs / shrink) {
@@ -53,7 +61,7 @@ fn measure(mut database: Database, names: &[String], is_quick: bool) -> Vec<Figu
         println!("\n{store}, {jobs} jobs");
         let mut figures = Figures { store, jobs, ..Figures::default() };
         actix::System::new().block_on(async {
-            for (part, ()) in chosen(&PARTS, names) {
+            for &part in parts {
                 match part {
                     "reads" => figures.reads = reads::run(&database).await,
                     "bulk" => figures.bulk = bulk::run(&database, bulk_jobs).await,
@@ -66,6 +74,13 @@ fn measure(mut database: Database, names: &[String], is_quick: bool) -> Vec<Figu
     all
 }
 
+fn measure_pages(database: &Database, is_quick: bool) -> Figures {
+    let (store, jobs) = (database.name(), if is_quick { 10_000 } else { 1_000_000 });
+    println!("\n{store}, {jobs} actors and {jobs} waiting flows");
+    let pages = actix::System::new().block_on(pages::run(database, jobs));
+    Figures { store, jobs, pages, ..Figures::default() }
+}
+
 fn main() -> ExitCode {
     let (flags, names): (Vec<_>, Vec<_>) =
         std::env::args().skip(1).partition(|argument| argument.starts_with('-'));
@@ -75,9 +90,17 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let is_quick = flags.iter().any(|flag| flag == "--quick");
-    let stores = chosen(&STORES, &names).into_iter();
-    let figures: Vec<_> =
-        stores.flat_map(|(_, create)| measure(create(), &names, is_quick)).collect();
+    let (pages, parts): (Vec<_>, Vec<_>) =
+        chosen(&PARTS, &names).into_iter().map(|it| it.0).partition(|it| *it == "pages");
+    let mut figures = Vec::new();
+    for (_, create) in chosen(&STORES, &names) {
+        if !parts.is_empty() {
+            figures.extend(measure(create(), &names, &parts, is_quick));
+        }
+        if !pages.is_empty() {
+            figures.push(measure_pages(&create(), is_quick));
+        }
+    }
     report::print_json(&figures);
     ExitCode::SUCCESS
 }

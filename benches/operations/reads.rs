@@ -39,23 +39,36 @@ fn is_partial(response: &Value) -> bool {
     response["cut_short"] == true
         || response["totals"]["estimated"].as_array().is_some_and(|it| !it.is_empty())
         || response["count"].is_number() && !response["next"].is_null()
+        || response["actors"].as_array().is_some_and(|it| it.len() < 50)
+            && !response["next"].is_null()
 }
 
 pub(crate) async fn run(database: &Database) -> Vec<Read> {
-    let cluster = Dashboards::start(database.store()).await;
+    time(Dashboards::start(database.store()).await, REQUESTS, &[]).await
+}
+
+/// Times `requests`, with their placeholders replaced by `values`, and then stops the nodes.
+pub(crate) async fn time(
+    cluster: Dashboards,
+    requests: &[&'static str],
+    values: &[(&str, String)],
+) -> Vec<Read> {
     println!(
         "{:<40}{:>11}{:>12}{:>9}{:>16}",
         "GET", "median ms", "slowest ms", "partial", "slowest job ms"
     );
     let mut reads = Vec::new();
-    for request in REQUESTS {
+    for &request in requests {
+        let path = values
+            .iter()
+            .fold(request.to_owned(), |path, (name, value)| path.replace(*name, value));
         let (mut times, mut response) = (Vec::new(), Value::Null);
         let asking = async {
             for _ in 0..REPEATS {
                 // As from a person. A node makes requests wait if they follow each other at once.
                 tokio::time::sleep(Duration::from_millis(400)).await;
                 let began = Instant::now();
-                response = http::get(cluster.pages[0], request).await;
+                response = http::get(cluster.pages[0], &path).await;
                 times.push(milliseconds(began));
             }
         };

@@ -1,8 +1,10 @@
 //! The dashboard in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
 
 mod access;
+mod actors;
 mod controls;
 mod crowd;
+mod history;
 mod hostile;
 mod incidents;
 mod jobs;

@@ -23,8 +23,19 @@ use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// The views in the header, which end with the demo's first.
-const VIEWS: [&str; 9] =
-    ["overview", "jobs", "history", "limits", "schedules", "nodes", "flow", "passes", "mesh"];
+const VIEWS: [&str; 11] = [
+    "overview",
+    "jobs",
+    "actors",
+    "singletons",
+    "history",
+    "limits",
+    "schedules",
+    "nodes",
+    "flow",
+    "passes",
+    "mesh",
+];
 
 /// Repeats a search that a stall of the machine has cut short. The page leaves that to its user.
 const WHOLE_SEARCHES: &str = r"((real) => window.fetch = async (url, options) => {
@@ -251,6 +262,17 @@ impl Tab {
         assert_eq!(wider, "", "{name}");
         let overflow = "(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)(document.documentElement)";
         assert_eq!(self.value(overflow).await, 0, "{name}");
+    }
+
+    /// Checks the current view at phone and desktop size, dark and light.
+    pub(crate) async fn fits_everywhere(&self, name: &str) {
+        for (width, height) in [(360, 1_400), (1_440, 900)] {
+            self.resize(width, height).await;
+            for scheme in ["dark", "light"] {
+                self.prefers("color-scheme", scheme).await;
+                self.fits(&format!("{name}-{width}-{scheme}")).await;
+            }
+        }
     }
 
     /// Checks each view at 360 px.

@@ -72,7 +72,7 @@ impl Row {
         let life = Life {
             state: self.state,
             is_scheduled: JobStatus::of(self.state, head.readiness) == JobStatus::Scheduled,
-            finished_ms: self.finished_ms,
+            finished_ms: self.state.is_final().then_some(self.finished_ms),
             failed_ms: self.errors.iter().map(|(error, _)| error.at_ms).collect(),
         };
         let body = Body {

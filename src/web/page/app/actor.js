@@ -54,7 +54,7 @@ function Messages({ actor, messages }) {
       empty: "No stored message is waiting.",
       columns: [
         { title: "Message", class: "name", cell: (it) => [h("a", { href: jobHref(it.id) }, it.handler), it === messages[0] && statusBadge(it)] },
-        { title: "Sent", cell: (it) => time(it.accepted_ms) },
+        { title: "Sent", class: "double", cell: (it) => time(it.accepted_ms) },
         { title: "Attempts", class: "number", cell: (it) => whole(it.attempts) },
         { title: "Arguments", class: "wide", cell: (it) => h("code", { class: "preview" }, it.arguments_preview) },
         isOperator && { title: "Actions", class: "tools", cell: messageButtons },

@@ -29,7 +29,7 @@ const COLUMNS = [
   { title: "State", class: "number", cell: (it) => (it.version === "0" ? "none" : bytes(it.bytes)) },
   { title: "Messages", class: "number", cell: (it) => h("span", { class: it.messages ? "" : "muted" }, messageCount(it)) },
   { title: "Next timer", class: "double", cell: nextTimer },
-  { title: "Next message", class: "wide", cell: ({ first_message: it }) => it && h("span", { class: "error" }, it.handler, it.error && h("span", { class: "red" }, ` ${gist(it.error)}`)) },
+  { title: "Next message", class: "wide", cell: ({ first_message: it }) => it && h("span", { class: "error" }, it.handler, it.error && [": ", h("span", { class: "red" }, gist(it.error))]) },
 ];
 
 /** @param {{ query: Query }} props */
