@@ -31,13 +31,12 @@ async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
             .await
             .unwrap()
     };
+    // A node's first figures are charted in one point, even if they span the turn of a minute.
+    eventually("a minute is under way", async || unix_ms() % 60_000 < 45_000).await;
     let mesh = start().await;
     mesh.enqueue_all([Enqueue::new(&Mail), Enqueue::new(&Mail)]).await.unwrap();
     mesh.enqueue(charge("ada")).await.unwrap();
     until_stored(&mesh, 3, JobState::Succeeded).await;
-    // At the turn of a minute, a failure can be charted beside the point of its stored time.
-    eventually("a minute is under way", async || (1_000..55_000).contains(&(unix_ms() % 60_000)))
-        .await;
     mesh.enqueue(failing("bob", "card declined")).await.unwrap();
     until_stored(&mesh, 1, JobState::Dead).await;
     // A node stores its figures when it stops.

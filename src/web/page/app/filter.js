@@ -24,6 +24,7 @@ const FIELDS = [
   { name: "node", label: "Node", isExtra: true },
   { name: "accepted_from_ms", label: "Enqueued from", isTime: true, isExtra: true },
   { name: "accepted_before_ms", label: "Enqueued before", isTime: true, isExtra: true },
+  { name: "during", label: "Jobs that", isHidden: true },
   { name: "halted", label: "Halted", isHidden: true },
   { name: "version", label: "Flow version", isExtra: true },
 ];
@@ -39,12 +40,18 @@ export const filterOf = (params) => Object.fromEntries(Object.entries(params).fi
 /** @param {Filter} filter */
 export const statusesOf = ({ status, waits_for }) => status?.split(",") ?? (waits_for ? ["scheduled"] : STATUSES);
 
+/** Describes the value of the condition `during`. */
+function interval(during = "") {
+  const [event, from, before] = during.split(":");
+  return `${event === "unfinished" ? "were unfinished" : event} between ${date(Number(from) || 0)} and ${date(Number(before) || 0)}`;
+}
+
 /**
  * Describes each condition but the status.
  * @param {Filter} filter
  */
 export const conditions = (filter) => FIELDS.filter(({ name }) => filter[name])
-  .map(({ name, label, isTime }) => ({ name, label, text: isTime ? date(Number(filter[name]) || 0) : filter[name] }));
+  .map(({ name, label, isTime }) => ({ name, label, text: isTime ? date(Number(filter[name]) || 0) : name === "during" ? interval(filter[name]) : filter[name] }));
 
 /**
  * Converts a time to the value of a `datetime-local` input.
@@ -76,7 +83,7 @@ export function FilterForm({ view, filter, overview }) {
       const { value } = input(name);
       return [name, isTime && value ? new Date(value).getTime() : value];
     });
-    location.hash = href(view, { status: filter.status, halted: filter.halted, ...Object.fromEntries(entered) });
+    location.hash = href(view, { status: filter.status, halted: filter.halted, during: filter.during, ...Object.fromEntries(entered) });
   }
 
   /** @type {(id: string, names?: string[]) => import("preact").ComponentChildren} */
