@@ -46,7 +46,7 @@ pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<Handl
     let mut sums = BTreeMap::<&str, (Figures, Outcomes)>::new();
     for rollup in rollups {
         for (handler, _, figures) in selection.of(rollup) {
-            sums.entry(handler).or_default().0.add(figures, u64::max);
+            sums.entry(handler).or_default().0.add(figures);
         }
         for (names, part) in selection.parts(rollup).into_iter().filter(|it| selection.admits(it.0))
         {

@@ -98,13 +98,13 @@ impl Figures {
         Outcomes(self.runs.count().saturating_sub(self.failed), self.failures())
     }
 
-    /// Adds the attempts of `other`, and combines the backlogs by `due`.
-    pub(super) fn add(&mut self, other: &Self, due: fn(u64, u64) -> u64) {
+    /// Adds the attempts of `other`, and keeps the greater backlog.
+    pub(super) fn add(&mut self, other: &Self) {
         self.waits.merge(&other.waits);
         self.runs.merge(&other.runs);
         self.failed += other.failed;
         self.interrupted += other.interrupted;
-        self.due = due(self.due, other.due);
+        self.due = self.due.max(other.due);
     }
 }
 
@@ -227,7 +227,7 @@ impl Rollup {
         sum.writers.truncate(WRITERS_MAX);
         for (handler, queue, figures) in self.queues.iter() {
             let place = sum.queues.place(handler, queue, TIMED_PAIRS_MAX);
-            sum.queues.update(place.0, place.1, |it| it.add(figures, u64::max));
+            sum.queues.update(place.0, place.1, |it| it.add(figures));
             if place != (handler, queue) {
                 sum.folded.update(handler, queue, |it| it.add(figures.outcomes()));
             }

@@ -63,10 +63,10 @@ impl Selection {
 
     pub(super) fn point(&self, rollup: &Rollup) -> Point {
         let (mut own, mut mixed) = (Figures::default(), Figures::default());
-        self.of(rollup).for_each(|(.., figures)| own.add(figures, u64::max));
+        self.of(rollup).for_each(|(.., figures)| own.add(figures));
         if rollup.queues.pairs() > TIMED_PAIRS_MAX {
             let rows = rollup.queues.iter().filter(|it| self.is_mixed((it.0, it.1)));
-            rows.for_each(|(.., figures)| mixed.add(figures, u64::max));
+            rows.for_each(|(.., figures)| mixed.add(figures));
         }
         let (mut outcomes, mut explained, mut is_timed) =
             (own.outcomes(), Outcomes::default(), true);

@@ -109,6 +109,11 @@ async fn an_unreadable_state_is_reported_without_its_data_and_repaired() {
         api.until("GET /overview", "/attention/0/kind", "unreadable_actor").await;
         let metrics = text(&api.released("GET /metrics").await.body);
         assert!(metrics.contains("\nmeshwork_unreadable_actors 1\n"), "{metrics}");
+        meshwork_test_support::wait::eventually("the failure is charted", async || {
+            let history = api.ok("GET /history").await;
+            history["points"].as_array().unwrap().iter().any(|it| it["failed"] != 0)
+        })
+        .await;
         for path in
             ["overview", "actors", "actors/wallet/k", "jobs", &format!("jobs/{}", ticket.id())]
         {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork_test_support::cli::place::Place;
-use meshwork_test_support::stores::SERVER;
+use meshwork_test_support::stores::{self, SERVER};
+use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tracing_subscriber::prelude::*;
@@ -127,4 +128,30 @@ async fn attempts_are_recorded_and_their_figures_outlast_jobs_and_nodes_on_postg
     SERVER.create("history", None);
     let url = SERVER.url("history");
     check(Place::new(), &url, || Store::postgres(&url).unwrap()).await;
+}
+
+#[actix::test]
+async fn attempts_that_end_with_their_node_are_charted_as_failures() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("jobs.db");
+    let (store, _arbiter) = stores::start_sqlite(&path, &meshwork::SqliteOptions::default());
+    let [gone] = stores::register(&store, ["gone"]).await;
+    stores::insert(&store, &gone, (1..=3).map(|n| stores::claimed(n, &gone)).collect()).await;
+    stores::start(&store, &gone, vec![stores::claim(1, 1)]).await;
+
+    let node = Mesh::builder("a").status_socket(None).store(Store::sqlite(&path));
+    let shop = Shop::serve(node.lease_term(Duration::from_secs(3)).start().await.unwrap(), |it| it);
+    let mut failed: u64 = 0;
+    eventually("the lease is reaped", async || {
+        let history = shop.api.ok("GET /history?handler=digest&queue=default").await;
+        failed = history["points"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|it| it["failed"].as_u64())
+            .sum();
+        failed > 0
+    })
+    .await;
+    assert_eq!(failed, 1, "the other jobs had not begun");
 }
