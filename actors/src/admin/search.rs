@@ -112,7 +112,7 @@ impl<'a> Admin<'a> {
             let probe = Scan { query: JobQuery::default().into(), from, max: 1, ..model.clone() };
             match self.store.call(probe).await?.hits.pop() {
                 Some((place, hit)) if during.is_over_at(hit.summary.accepted_ms) => {
-                    high = place.seq
+                    high = place.seq;
                 }
                 _ => low = middle + 1,
             }

@@ -62,7 +62,7 @@ async fn an_unreadable_actor_is_found_and_repaired() {
     mesh.call(deposit(7)).await.unwrap();
     let (tab, _page) = open(&mesh).await;
     let lists = async |rows: usize| {
-        tab.until(&format!("all('#actor-list tbody tr').length == {rows}")).await
+        tab.until(&format!("all('#actor-list tbody tr').length == {rows}")).await;
     };
     let edit = async |balance: &str| {
         tab.press("#replace").await;

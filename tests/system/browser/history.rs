@@ -63,6 +63,6 @@ async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
     }
     // This click is at the left edge, an hour ago.
     tab.value("$('[data-key^=Failures] [role=img]').click()").await;
-    tab.lists(0).await;
+    tab.until("location.hash.includes('during') && $('#listed .empty')").await;
     tab.close().await;
 }
