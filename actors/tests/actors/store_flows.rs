@@ -72,6 +72,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE job_states DROP run; ALTER TABLE job_states DROP fresh_run; ALTER TABLE job_states DROP version;
         ALTER TABLE job_states DROP undone; ALTER TABLE meshwork_steps DROP received; ALTER TABLE meshwork_mail DROP kept_by;
         DROP INDEX meshwork_open_waits; DROP INDEX meshwork_signal_ids; DROP INDEX meshwork_unread_signals;
+        ALTER TABLE meshwork_steps DROP ran_ms; ALTER TABLE meshwork_steps DROP answered_ms; ALTER TABLE meshwork_steps DROP has_undo;
         DROP INDEX meshwork_quiet_waits; DROP INDEX meshwork_changed_steps; ALTER TABLE meshwork_steps DROP is_quiet;
         DROP TABLE meshwork_holds; DROP TABLE meshwork_undo_waits; DROP TABLE meshwork_undoers;
         DROP TABLE meshwork_timers; DROP INDEX ended; ALTER TABLE job_states DROP is_message;

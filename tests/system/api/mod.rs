@@ -17,4 +17,5 @@ mod repairs;
 mod shop;
 mod starts;
 mod streams;
+mod traces;
 mod wakes;

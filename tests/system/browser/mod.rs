@@ -4,6 +4,7 @@ mod access;
 mod actors;
 mod controls;
 mod crowd;
+mod deployment;
 mod history;
 mod hostile;
 mod incidents;

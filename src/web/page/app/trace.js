@@ -1,7 +1,7 @@
 // A flow as one picture: its steps, waits, signals, children and compensations on a shared time axis.
 
 import { node } from "./client.js";
-import { jsonBlock, parseTwice } from "./exact.js";
+import { parseTwice } from "./exact.js";
 import { Card, loaded } from "./parts.js";
 import { h, useLayoutEffect, useState } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
@@ -65,7 +65,7 @@ function Child({ picture, depth, bar }) {
   return loaded(resource, ({ id, status, trace, exact }) => [
     h("dl", { class: "opened values" },
       h("dt", null, "Arguments"), h("dd", null, h("code", null, JSON.stringify(exact.arguments))),
-      status === "succeeded" && [h("dt", null, "Result"), h("dd", null, jsonBlock(exact.result))]),
+      status === "succeeded" && [h("dt", null, "Result"), h("dd", null, h("code", null, JSON.stringify(exact.result)))]),
     h(Rows, { picture, flow: id, depth, bars: trace.bars, exact: exact.trace.bars, stop: trace.stop }),
   ]);
 }
@@ -110,7 +110,7 @@ export function TraceCard({ job: { id, trace, exact } }) {
     h("div", { class: "trace" },
       h("div", { class: "lane axis", "aria-hidden": true }, h("div", { class: "track" },
         axis.ticks.map(({ left, ms }) => h("small", { class: "tick", style: { left: `${left}%` } }, ms ? span(ms) : "0")),
-        axis.folds.map(({ left, width, ms }) => h("small", { class: "fold", style: { left: `${left}%`, width: `${width}%` } }, span(ms))))),
+        axis.folds.map(({ left, width, ms }) => h("small", { class: "fold", style: { left: `${left}%`, width: `${width}%` } }, span(ms).replace(/(\d) /g, "$1\u00a0"))))),
       h(Rows, { picture: { axis, nowMs, include }, flow: id, depth: 0, bars: trace.bars, exact: exact.trace.bars, stop: trace.stop })),
     trace.cut_short && h("p", { class: "callout yellow" }, "The picture was cut short. The newest signals, children and compensations are missing."));
 }
