@@ -57,19 +57,22 @@ impl Admin<'_> {
         Ok(Standing { trace, parent: kin.parent, is_cancelled: kin.is_cancelled, retry_refusal })
     }
 
-    /// Reads a [page](Family::page) of a flow's children.
+    /// Reads a [page](Family::page) of a flow's children. Returns `None` for an unknown job.
     pub async fn children(
         self,
         job: JobId,
         step: Option<&str>,
         only: Option<BarStatus>,
         offset: usize,
-    ) -> StoreResult<ChildPage> {
+    ) -> StoreResult<Option<ChildPage>> {
+        let Some(parent) = self.describe(Describe::Jobs(vec![job])).await?.pop() else {
+            return Ok(None);
+        };
         let steps = self.flow(job).await?.steps;
         let ties = self.store.call(ReadTies { job }).await?;
-        let mut page = Family::new(&ties, &steps).page(step, only, offset);
+        let mut page = Family::new(&parent.handler, &ties, &steps).page(step, only, offset);
         self.complete_bars(&mut page.bars).await?;
-        Ok(page)
+        Ok(Some(page))
     }
 
     async fn complete_bars(self, bars: &mut [Bar]) -> StoreResult<()> {

@@ -116,8 +116,8 @@ impl Redactor<'_> {
         }
     }
 
-    /// Redacts a job's outcome. The owner is unknown if the job has been deleted.
-    pub fn outcome(&mut self, outcome: &mut Recorded, owner: Option<&str>) {
+    /// Redacts a child's outcome. The owner is unknown if the child has been deleted.
+    fn outcome(&mut self, outcome: &mut Recorded, owner: Option<&str>) {
         match outcome {
             Recorded::Succeeded(json) => *json = self.rewritten(json, owner, Part::Result).into(),
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => self.error(error),
@@ -125,15 +125,22 @@ impl Redactor<'_> {
         }
     }
 
-    /// Redacts a flow's steps. The outcomes of its children first pass the rules of their own handlers.
+    /// Redacts the result of a step. The outcomes of children first pass the rules of their own handlers.
+    pub fn step(&mut self, result: &mut Arc<str>, owner: &str, children: &ChildHandlers) {
+        if let Some(json) = self.outcomes(result, children) {
+            *result = json;
+        }
+        self.json(result, owner, Part::Step);
+    }
+
+    /// Redacts the results and errors of a flow's steps.
     pub fn steps(&mut self, steps: &mut [StepRecord], owner: &str, children: &ChildHandlers) {
         for step in steps {
             let StepRecord { name: _, attempt: _, at_ms: _, wakes_in: _, awaits: _, result, error } =
                 step;
-            if let Some(json) = result.as_deref().and_then(|json| self.outcomes(json, children)) {
-                *result = Some(json);
+            if let Some(result) = result {
+                self.step(result, owner, children);
             }
-            self.json(result, owner, Part::Step);
             self.error(error);
         }
     }

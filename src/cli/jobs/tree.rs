@@ -82,7 +82,8 @@ impl Tree<'_> {
             return Ok(None);
         }
         let Some(job) = bar.job else {
-            let mut page = self.admin.children(flow, Some(&*bar.name), None, 0).await?;
+            let page = self.admin.children(flow, Some(&*bar.name), None, 0).await?;
+            let Some(mut page) = page else { return Ok(None) };
             page.bars.truncate(SIBLINGS_MAX);
             return Ok(Some((flow, page.bars, page.total.saturating_sub(SIBLINGS_MAX))));
         };

@@ -29,6 +29,13 @@ const SPREAD_MS: u64 = 5_000;
 /// How long a shutdown or a viewer waits for the node's latest figures to be stored.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 
+/// Whether the store's clock is read to date an addition.
+#[derive(Clone, Copy, PartialEq)]
+enum Offset {
+    Measure,
+    Reuse,
+}
+
 pub(crate) struct Recorder {
     node: NodeId,
     store: StoreHandle,
@@ -65,7 +72,7 @@ impl Recorder {
     /// Stores the figures so far, unless the store is slow.
     pub(crate) async fn catch_up(&self) {
         let write = async {
-            self.collect().await;
+            self.collect(Offset::Measure).await;
             self.flush().await;
         };
         timeout(CATCH_UP_LIMIT, write).await.unwrap_or_default();
@@ -74,15 +81,16 @@ impl Recorder {
     pub(crate) async fn run(self: Arc<Self>, overviews: Overviews, ring: Arc<ArcSwap<HashRing>>) {
         self.mark(MarkKind::Start, format!("node {} started", self.node));
         self.catch_up().await;
-        sleep(Duration::from_millis(WRITE_EVERY_MS)).await;
+        // The first write is skipped, but its figures must not be charted with those of the next minute.
+        let first_interval = sleep(Duration::from_millis(WRITE_EVERY_MS));
+        sleep(self.until_next_write()).await;
+        self.collect(Offset::Reuse).await;
+        first_interval.await;
         let minute = || self.by_store(unix_ms()) / Period::Hour.step_ms();
         let mut counted = minute();
         loop {
-            sleep(Duration::from_millis(
-                WRITE_EVERY_MS - self.by_store(unix_ms()) % WRITE_EVERY_MS,
-            ))
-            .await;
-            self.collect().await;
+            sleep(self.until_next_write()).await;
+            self.collect(Offset::Measure).await;
             sleep(Duration::from_millis(fastrand::u64(..SPREAD_MS))).await;
             if ring.load().owner_of(PRUNE_KEY) == Some(&self.node)
                 && replace(&mut counted, minute()) != counted
@@ -93,12 +101,16 @@ impl Recorder {
         }
     }
 
+    fn until_next_write(&self) -> Duration {
+        Duration::from_millis(WRITE_EVERY_MS - self.by_store(unix_ms()) % WRITE_EVERY_MS)
+    }
+
     fn by_store(&self, local_ms: u64) -> u64 {
         local_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }
 
     /// Turns the figures since the last call into an addition. An idle node sends no request.
-    async fn collect(&self) {
+    async fn collect(&self, offset: Offset) {
         let (writer, taken) = &mut *self.writer.lock().await;
         self.attribute_interrupted().await;
         let marks = || self.marks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -108,7 +120,9 @@ impl Recorder {
             return;
         }
         let middle_ms = unix_ms().saturating_sub(span_ms / 2);
-        if let Ok(now_ms) = self.store.call(ReadClock).await {
+        if offset == Offset::Measure
+            && let Ok(now_ms) = self.store.call(ReadClock).await
+        {
             self.offset_ms.store(now_ms.wrapping_sub(unix_ms()).cast_signed(), Ordering::Relaxed);
         }
         let mut addition = Rollup::of_node(&self.node, take(&mut *self.metrics.history()));

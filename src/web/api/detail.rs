@@ -130,12 +130,7 @@ pub(super) async fn children(call: Call) -> Reply {
     let page = call
         .page
         .look_up(async move |admin| {
-            let job = admin
-                .describe(Describe::Jobs(vec![id]))
-                .await?
-                .pop()
-                .ok_or_else(|| not_found(id))?;
-            Ok(admin.children(job.id, step.as_deref(), only, offset).await?)
+            admin.children(id, step.as_deref(), only, offset).await?.ok_or_else(|| not_found(id))
         })
         .await?;
     ok(call.page.redact(page))

@@ -41,8 +41,19 @@ const PLACES: [&str; 16] = [
 ];
 
 /// The ways in which [`fail`] fails, each of which quotes the marker of that name.
-const FAULTS: [&str; 10] = [
-    "panic", "stderr", "serde", "variant", "snooze", "write", "read", "result", "signal", "passed",
+const FAULTS: [&str; 12] = [
+    "panic",
+    "stderr",
+    "serde",
+    "variant",
+    "snooze",
+    "write",
+    "read",
+    "result",
+    "signal",
+    "passed",
+    "constraint",
+    "syntax",
 ];
 
 fn marker(place: &str) -> String {
@@ -117,7 +128,7 @@ fn log() {
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let subscriber = tracing_subscriber::registry().with(meshwork::logs::layer());
     tracing::subscriber::with_default(subscriber, || {
-        tracing::warn!(card = marker("log"), "failing")
+        tracing::warn!(card = marker("log"), "failing");
     });
 }
 
@@ -128,6 +139,14 @@ async fn fail(Fail(how): Fail, cx: JobContext) -> Result<Unwritable, JobError> {
         "panic" => panic!("{mark}"),
         "stderr" => return Err(JobError::retry(stderr(&how))),
         "snooze" => return Err(JobError::snooze(HOUR, stderr(&how))),
+        "constraint" => {
+            return Err(JobError::retry(format!(
+                "ERROR: duplicate key\nDETAIL: Key (card)=({mark})"
+            )));
+        }
+        "syntax" => {
+            return Err(JobError::retry(format!("invalid input syntax for type bigint: {mark:?}")));
+        }
         "serde" => _ = serde_json::from_value::<Card>(secret(&how))?,
         "variant" => _ = serde_json::from_value::<Brand>(mark.into())?,
         "write" => _ = cx.step("write", async { Ok(Unwritable(mark)) }).await?,

@@ -1,11 +1,10 @@
 //! Tests the table of handlers, and the way from a chart to its jobs.
 
-use std::time::Duration;
-
-use meshwork::JobState;
 use meshwork::prelude::*;
+use meshwork::{Client, JobState};
 use meshwork_actors::runtime::clock::unix_ms;
-use meshwork_test_support::wait::eventually;
+use meshwork_actors::store::rollups::Writer;
+use meshwork_protocol::history::{Figures, Rollup, Table};
 use serde::{Deserialize, Serialize};
 
 use super::shop::{charge, failing, node, open, until_stored};
@@ -18,30 +17,31 @@ impl Job for Mail {
     type Output = ();
 }
 
+/// Charts three more failures at `at_ms`. That makes the peak certain, whereas a node may chart a
+/// failure at the turn of a minute on either side.
+async fn record_a_spike(store: Store, at_ms: u64) {
+    let (mut figures, mut writer) = (Table::<Figures>::default(), Writer::default());
+    figures.update("charge", "default", |it| it.interrupted = 3);
+    let mut addition = Rollup::of_node(&"a".parse().unwrap(), figures);
+    addition.at_ms = at_ms;
+    writer.add(addition);
+    let client = Client::connect(store).await.unwrap();
+    writer.flush(client.store(), unix_ms()).await.unwrap();
+}
+
 #[actix::test]
 async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
     let folder = tempfile::tempdir().unwrap();
-    let start = async || {
-        let store = Store::sqlite(folder.path().join("jobs.db"));
-        node("a")
-            .status_socket(None)
-            .store(store)
-            .job(async |_: Mail| Ok::<_, JobError>(()))
-            .start()
-            .await
-            .unwrap()
-    };
-    // A node's first figures are charted in one point, even if they span the turn of a minute.
-    eventually("a minute is under way", async || unix_ms() % 60_000 < 45_000).await;
-    let mesh = start().await;
+    let store = || Store::sqlite(folder.path().join("jobs.db"));
+    let builder = node("a").status_socket(None).store(store());
+    let mesh = builder.job(async |_: Mail| Ok::<_, JobError>(())).start().await.unwrap();
     mesh.enqueue_all([Enqueue::new(&Mail), Enqueue::new(&Mail)]).await.unwrap();
     mesh.enqueue(charge("ada")).await.unwrap();
     until_stored(&mesh, 3, JobState::Succeeded).await;
-    mesh.enqueue(failing("bob", "card declined")).await.unwrap();
+    let failed = mesh.enqueue(failing("bob", "card declined")).await.unwrap().id();
     until_stored(&mesh, 1, JobState::Dead).await;
-    // A node stores its figures when it stops.
-    mesh.shutdown(Duration::from_secs(9)).await;
-    let mesh = start().await;
+    let failed = mesh.job_details(failed).await.unwrap().unwrap();
+    record_a_spike(store(), failed.errors[0].at_ms).await;
     let (tab, _page) = open(&mesh).await;
 
     tab.view("history").await;
@@ -50,7 +50,7 @@ async fn handlers_are_sorted_and_a_spike_leads_to_its_jobs() {
         tab.until(&format!("all('#handlers tbody tr').map((it) => it.dataset.key) == '{order}'"))
             .await;
     }
-    tab.shows("#handlers [data-key=charge]", "50 %").await;
+    tab.shows("#handlers [data-key=charge]", "80 %").await;
     tab.fits_everywhere("history").await;
     for way in
         ["#handlers a.count", "[data-key^=Failures] .jobs a", "[data-key^=Failures] [role=img]"]

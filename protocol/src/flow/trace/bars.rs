@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 
 use crate::classify;
 use crate::id::{HandlerName, JobId};
-use crate::job::{JobState, Recorded};
-use crate::redaction::{Part, Redact, Redactor};
-use crate::store::mailbox::Arrival;
+use crate::job::JobState;
+use crate::redaction::{ChildHandlers, Redact, Redactor};
+use crate::store::mailbox::{Arrival, Source};
 
 /// The current run of a flow. A job without steps and signals has no bars.
 #[derive(Debug, Default, Serialize)]
@@ -197,17 +197,30 @@ pub enum Shown {
     Result(HandlerName, Arc<str>),
     /// The answer of a wait for a signal. Redaction rules get the whole answer, as they do among the steps.
     Payload(HandlerName, Arc<str>),
-    /// The outcome of a child, whose handler is unknown once it has been deleted.
-    Outcome(Option<HandlerName>, Recorded),
+    /// The result of a child, which is also a part of its parent's step.
+    Child {
+        /// The parent's handler.
+        parent: HandlerName,
+        /// The child's handler, which is unknown once the child has been deleted.
+        handler: Option<HandlerName>,
+        /// The step that has started the child.
+        source: Source,
+        /// The answer of the parent's wait, without the child's siblings.
+        answer: Arc<str>,
+    },
 }
 
 impl Shown {
     /// Returns the value as JSON text, without its envelope.
     pub fn json(&self) -> &str {
         match self {
-            Self::Result(_, json) | Self::Outcome(_, Recorded::Succeeded(json)) => json,
+            Self::Result(_, json) => json,
             Self::Payload(_, answer) => Arrival::payload(answer).unwrap_or(answer),
-            Self::Outcome(..) => "null",
+            Self::Child { answer, .. } => {
+                let outcome = Arrival::payload(answer).unwrap_or(answer);
+                let result = outcome.strip_prefix(r#"{"succeeded":"#);
+                result.and_then(|it| it.strip_suffix('}')).unwrap_or(outcome)
+            }
         }
     }
 }
@@ -222,11 +235,50 @@ impl Redact for Shown {
     fn redact(&mut self, redactor: &mut Redactor<'_>) {
         match self {
             Self::Result(owner, json) | Self::Payload(owner, json) => {
-                redactor.json(json, owner.as_str(), Part::Step);
+                redactor.step(json, owner.as_str(), &ChildHandlers::new());
             }
-            Self::Outcome(owner, outcome) => {
-                redactor.outcome(outcome, owner.as_ref().map(HandlerName::as_str));
+            Self::Child { parent, handler, source, answer } => {
+                let known =
+                    ChildHandlers::from([(source.clone(), Vec::from_iter(handler.clone()))]);
+                redactor.step(answer, parent.as_str(), &known);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::redaction::{Part, Redaction};
+
+    #[test]
+    fn a_childs_result_passes_its_own_rule_and_its_parents() {
+        let name = |name: &str| name.parse::<HandlerName>().unwrap();
+        let source = Source("children c".into());
+        let answer = Arrival::json(&source, &[r#"{"succeeded":7}"#.into()]);
+        for (hidden, expected) in [
+            (("parent", Part::Step), Value::Null),
+            (("child", Part::Result), Value::Null),
+            (("child", Part::Step), json!(7)),
+        ] {
+            let mut rules = Redaction::default();
+            rules.add(move |owner, part, value| {
+                if owner == hidden.0 && part == hidden.1 {
+                    *value = Value::Null;
+                }
+            });
+            let child = Shown::Child {
+                parent: name("parent"),
+                handler: Some(name("child")),
+                source: source.clone(),
+                answer: answer.clone(),
+            };
+            assert_eq!(json!(rules.apply(child)), expected);
+            // Without its mailbox entries, a wait may be shown as a plain step.
+            let step = Shown::Result(name("parent"), answer.clone());
+            assert!(!json!(rules.apply(step)).to_string().contains('7'));
         }
     }
 }

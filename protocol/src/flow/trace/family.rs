@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 
 use super::bars::{Bar, BarKind, BarStatus, ChildPage, Shown};
-use crate::id::JobId;
+use crate::id::{HandlerName, JobId};
 use crate::job::Recorded;
 use crate::store::limits::TRACED_CHILDREN_MAX;
-use crate::store::mailbox::{Arrival, Source, Tie, read_outcome};
+use crate::store::mailbox::{Arrival, Source, Tie, outcome_json, read_outcome};
 use crate::store::trace::Tied;
 use crate::store::{FoundJob, StepRecord};
 
@@ -17,6 +17,7 @@ use crate::store::{FoundJob, StepRecord};
 /// Its bars know only what the mailbox does, until [`Family::complete`] adds their jobs.
 #[derive(Debug)]
 pub struct Family<'a> {
+    parent: &'a HandlerName,
     entries: BTreeMap<&'a Source, Vec<&'a Tied>>,
     outcomes: BTreeMap<Source, Vec<&'a RawValue>>,
 }
@@ -31,14 +32,14 @@ pub(super) fn arrival(step: &StepRecord) -> Option<Arrival<'_>> {
 }
 
 impl<'a> Family<'a> {
-    /// Groups the mailbox of the flow that has `steps`.
-    pub fn new(ties: &'a [Tied], steps: &'a [StepRecord]) -> Self {
+    /// Groups the mailbox of the flow that has `steps`, and whose handler is `parent`.
+    pub fn new(parent: &'a HandlerName, ties: &'a [Tied], steps: &'a [StepRecord]) -> Self {
         let mut entries = BTreeMap::<&Source, Vec<&Tied>>::new();
         for tied in ties {
             entries.entry(&tied.source).or_default().push(tied);
         }
         let outcomes = steps.iter().filter_map(arrival).map(|it| (it.source, it.values)).collect();
-        Self { entries, outcomes }
+        Self { parent, entries, outcomes }
     }
 
     pub(super) fn of(&self, source: &Source) -> &[&'a Tied] {
@@ -73,7 +74,14 @@ impl<'a> Family<'a> {
         (bar.end_ms, bar.job) = (child.ready_ms, child.id.parse().ok());
         let outcome = self.outcomes.get(&child.source).and_then(|all| all.get(nth));
         match outcome.and_then(|json| read_outcome(json.get()).ok()) {
-            Some(result @ Recorded::Succeeded(_)) => bar.value = Some(Shown::Outcome(None, result)),
+            Some(result @ Recorded::Succeeded(_)) => {
+                bar.value = Some(Shown::Child {
+                    parent: self.parent.clone(),
+                    handler: None,
+                    source: child.source.clone(),
+                    answer: Arrival::json(&child.source, &[outcome_json(&result)]),
+                });
+            }
             Some(Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) => {
                 // The child may have been retried since.
                 bar.error = (bar.status == BarStatus::Dead).then_some(error);
@@ -114,8 +122,8 @@ impl<'a> Family<'a> {
             (bar.status, bar.end_ms) =
                 (BarStatus::of_job(Some(job.state), job.halted), job.finished_ms);
             bar.error.clone_from(&job.error);
-            if let Some(Shown::Outcome(owner, _)) = &mut bar.value {
-                *owner = Some(job.handler.clone());
+            if let Some(Shown::Child { handler, .. }) = &mut bar.value {
+                *handler = Some(job.handler.clone());
             }
         }
     }

@@ -37,7 +37,8 @@ pub struct Recording<'a> {
 impl Recording<'_> {
     /// Returns the trace, whose bars have yet to be [completed](Family::complete).
     pub fn trace(&self) -> Trace {
-        let (family, steps) = (Family::new(self.ties, self.steps), placed(self.steps));
+        let (family, steps) =
+            (Family::new(&self.job.handler, self.ties, self.steps), placed(self.steps));
         let rewinds = self.rewinds(&steps, &family);
         let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
         for Placed { step, rewinds_from, .. } in &steps {

@@ -2,7 +2,7 @@
 //! hide it. The leads contain no character that is special in a regular expression.
 
 /// The words after which an error may quote data. Errors are stored as text, also by older nodes.
-const LEADS: [&str; 16] = [
+const LEADS: [&str; 20] = [
     // serde's own words, which find its message inside any other error, such as a handler's.
     "invalid type: ",
     "invalid value: ",
@@ -10,6 +10,11 @@ const LEADS: [&str; 16] = [
     "unknown field ",
     // `unwrap`, assertions and slicing print the values that they reject.
     "panicked: ",
+    // PostgreSQL quotes the values and rows that it rejects, and a trigger can raise any text at a commit.
+    "DETAIL: ",
+    "invalid input syntax for ",
+    "invalid input value for ",
+    "failed to commit the step ",
     // The words before a message from a type's `Serialize` or `Deserialize`, which can be any text.
     " as JSON: ",
     "as the output type of this job: ",
