@@ -103,7 +103,7 @@ async fn run_in(
         (AttemptEnd::Succeeded(result), Some(transaction)) => {
             match transaction.commit(&result).await {
                 Ok(()) => AttemptEnd::Recorded(result),
-                Err(error) => retry(error),
+                Err(error) => retry(format!("failed to commit the transaction: {error}")),
             }
         }
         // What that does after a commit would be part of nothing.

@@ -2,7 +2,7 @@
 //! hide it. The leads contain no character that is special in a regular expression.
 
 /// The words after which an error may quote data. Errors are stored as text, also by older nodes.
-const LEADS: [&str; 20] = [
+const LEADS: [&str; 21] = [
     // serde's own words, which find its message inside any other error, such as a handler's.
     "invalid type: ",
     "invalid value: ",
@@ -15,6 +15,7 @@ const LEADS: [&str; 20] = [
     "invalid input syntax for ",
     "invalid input value for ",
     "failed to commit the step ",
+    "failed to commit the transaction: ",
     // The words before a message from a type's `Serialize` or `Deserialize`, which can be any text.
     " as JSON: ",
     "as the output type of this job: ",
