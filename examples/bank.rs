@@ -13,7 +13,7 @@ use actix_rt::time::{sleep, timeout};
 use anyhow::ensure;
 use futures_util::future::{try_join, try_join_all};
 use meshwork::prelude::*;
-use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
+use meshwork::{Client, Tenant};
 use serde::{Deserialize, Serialize};
 
 use self::process::{Worker, until_idle, work_if_worker};

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use anyhow::ensure;
+use meshwork::admin::JobState;
 use meshwork::prelude::*;
-use meshwork::{Client, JobState, SendSignal, Signal, SignalError};
+use meshwork::{Client, SignalError};
 use serde::{Deserialize, Serialize};
 
 use self::process::{Worker, work_if_worker};

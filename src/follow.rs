@@ -23,7 +23,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_
 ///
 /// ```
 /// # use meshwork::prelude::*;
-/// use meshwork::JobUpdate;
+/// use meshwork::jobs::JobUpdate;
 ///
 /// fn label(update: JobUpdate<String>) -> String {
 ///     match update {

@@ -32,6 +32,21 @@
 //! }
 //! ```
 //!
+//! # Where to look
+//!
+//! The root has the types that most programs use, and the [`prelude`] suffices for a job, a flow and
+//! an actor. Each module explains one topic and holds its other types.
+//!
+//! | To | See |
+//! |---|---|
+//! | Enqueue and run jobs | [`jobs`], [`handlers`], [`limits`], [`sql`] |
+//! | Write a process with steps and waits | [`flows`] |
+//! | Keep a state per key | [`durable_actors`] |
+//! | Test your code | [`testing`] |
+//! | Configure a node | [`setup`], [`stores`], [`encryption`] |
+//! | Operate a mesh | [`admin`], [`monitoring`], [`membership`] |
+//! | Connect your own actix actors | [`messages`], [`fair`] |
+//!
 //! # Concepts
 //!
 //! - A **node** is one running instance of meshwork, usually one per process. [`MeshBuilder`]
@@ -87,6 +102,7 @@
 //! testing handlers.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 /// Compiles and runs the examples in the README.
 #[cfg(doctest)]
@@ -224,125 +240,142 @@ pub mod testing;
 pub mod web;
 mod wiring;
 
+// The topics of the API. These modules hold only documentation and re-exports.
+pub mod admin;
+pub mod durable_actors;
+pub mod encryption;
+pub mod flows;
+pub mod handlers;
+pub mod jobs;
+pub mod limits;
+pub mod membership;
+pub mod messages;
+pub mod monitoring;
+#[cfg(feature = "periodic")]
+pub mod periodic;
+pub mod plumbing;
+pub mod setup;
+pub mod stores;
+
 pub use client::Client;
 pub use durable::actor::{DurableActor, DurableContext, Handles};
-pub use durable::calls::{CallError, StateError};
+pub use durable::calls::CallError;
 pub use durable::singleton::SingletonMessage;
-pub use follow::JobUpdate;
 pub use handler::any_error::AnyError;
 pub use handler::app_runtime::AppRuntime;
-pub use handler::asynchronous::JobHandler;
-pub use handler::blocking::BlockingHandler;
-pub use handler::chunk::{Chunk, ChunkHandler, ChunkResult};
-pub use handler::hook::AttemptHook;
-pub use handler::middleware::{Middleware, Next};
+pub use handler::chunk::{Chunk, ChunkResult};
 pub use handler::options::JobOptions;
-pub use handler::prerequisites::{EndedJob, Prerequisites};
 pub use handler::steps::family::{Child, Children};
-#[cfg(feature = "postgres")]
-pub use handler::steps::transaction::{StepRecorder, StepStatement};
-pub use handler::steps::waits::{FirstOf, SendFirstOf};
+pub use handler::steps::waits::FirstOf;
 #[cfg(feature = "postgres")]
 pub use handler::transaction::PgTransaction;
-pub use handler::{Data, DataType, FromAttempt, JobContext, JobError};
-pub use links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};
-pub use meshwork_actors::admin::{LimitError, QueueError, RewindError};
-pub use meshwork_actors::jobs::hooks::AttemptResult;
-pub use meshwork_actors::jobs::messages::{
-    Await, JobDelivery, JobEvent, OutcomeError, SubscribeJobs,
-};
-pub use meshwork_actors::membership::member_table::MemberTable;
-pub use meshwork_actors::membership::messages::{MembershipDelivery, OwnerOf, SubscribeMembership};
-pub use meshwork_actors::request::batch::{Batch, Place, Tickets};
-pub use meshwork_actors::request::enqueue::{
-    Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
-};
+pub use handler::{Data, JobContext, JobError};
+pub use meshwork_actors::jobs::messages::OutcomeError;
+pub use meshwork_actors::request::batch::{Batch, Tickets};
+pub use meshwork_actors::request::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 pub use meshwork_actors::request::signal::{SendSignal, Signal, SignalError};
-pub use meshwork_actors::runtime::metrics::MetricsSnapshot;
-pub use meshwork_actors::runtime::overseer::{Joining, StopReason};
+pub use meshwork_actors::runtime::overseer::StopReason;
 pub use meshwork_actors::runtime::subscribers::{Delivery, Subscribe};
-pub use meshwork_actors::runtime::tenant_metrics::TenantMetrics;
-pub use meshwork_actors::store::StoreClock;
+pub use meshwork_protocol::id::{JobId, NodeId, Tenant};
+pub use meshwork_protocol::store::StoreError;
+pub use meshwork_protocol::store::mesh_limits::Limit;
+#[cfg(feature = "periodic")]
+pub use node::Schedule;
+pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError, Store};
+pub use outcome::{JobFailed, Outcome};
+
+// Released paths of the items that are documented in a module. They stay, and the list never grows.
+#[doc(hidden)]
+pub use admin::{
+    AttemptError, AttemptRecord, BadCursor, Charges, Counts, FoundJob, JobDetails, JobFilter,
+    JobPage, JobQuery, JobRow, JobScope, JobState, JobStatus, JobSummary, ListPlace, QueueError,
+    QueueStatus, SearchCursor, SearchPage, UnknownStatus, UnservedHandler,
+};
+#[doc(hidden)]
+pub use durable_actors::StateError;
+#[doc(hidden)]
+pub use encryption::{Encryption, Key, KeyError, KeyId, Keyring, KeyringError, read_key_file};
+#[doc(hidden)]
+pub use flows::StepRecord;
 #[cfg(feature = "postgres")]
-pub use meshwork_actors::store::postgres::{PostgresOptions, UrlError};
-#[cfg(feature = "sqlite")]
-pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
-pub use meshwork_protocol::activity::{
-    Activity, ByName, ByPeer, Flow, GossipActivity, Histogram, JobActivity, Runs,
+#[doc(hidden)]
+pub use flows::{StepRecorder, StepStatement};
+#[doc(hidden)]
+pub use handlers::{
+    AttemptHook, AttemptResult, BlockingHandler, ChunkHandler, DataType, EndedJob, FromAttempt,
+    JobHandler, Middleware, Next, Prerequisites, RetryPolicy,
 };
-pub use meshwork_protocol::durable::roster::{
-    ActorCursor, ActorDetails, ActorError, ActorPage, ActorQuery, ActorSummary, ActorTimer,
-    ActorVersion, BadActorCursor, BadActorVersion, SingletonStatus,
+#[doc(hidden)]
+pub use jobs::{
+    Accepted, DebounceError, Due, EnqueueOptions, HandlerName, JobUpdate, Metadata, MetadataError,
+    Overrides, Place, Prerequisite, Progress, QueueName, Recorded, TraceContext, UntypedEnqueue,
 };
-pub use meshwork_protocol::durable::singleton::calls::SingletonError;
-pub use meshwork_protocol::fair::TenantOptions;
-pub use meshwork_protocol::id::{Generation, HandlerName, JobId, KeyId, NodeId, QueueName, Tenant};
-pub use meshwork_protocol::job::{Due, JobState, Overrides, Prerequisite, Recorded, RetryPolicy};
-pub use meshwork_protocol::load::Load;
-pub use meshwork_protocol::member::{Accusers, Member, MemberState};
-pub use meshwork_protocol::membership::config::SwimConfig;
-pub use meshwork_protocol::membership::hash_ring::HashRing;
-pub use meshwork_protocol::membership::{Change, LocalHealth, MembershipEvent, MembershipSnapshot};
-pub use meshwork_protocol::metadata::{Metadata, MetadataError};
-pub use meshwork_protocol::options::EnqueueOptions;
-pub use meshwork_protocol::overview::{
-    Attention, AttentionKind, NodeOverview, Overview, QueueOverview, StoreOverview, Urgency,
+#[doc(hidden)]
+pub use limits::{
+    InvalidLimit, LimitError, LimitScope, LimitStatus, LimitTarget, LimitUse, TenantOptions,
+};
+#[doc(hidden)]
+pub use membership::{
+    Accusers, Change, Generation, HashRing, Joining, LocalHealth, Member, MemberState, MemberTable,
+    MembershipDelivery, MembershipEvent, MembershipSnapshot, NodeState, NodeStatus, QueueRates,
+    SwimConfig, Tags, TagsError,
+};
+#[doc(hidden)]
+pub use messages::{Await, OwnerOf, SubscribeJobs, SubscribeMembership};
+#[doc(hidden)]
+pub use monitoring::{
+    Activity, Attention, AttentionKind, ByName, ByPeer, GossipActivity, HealthCheck, HealthReport,
+    Histogram, JobActivity, JobCounters as Flow, JobDelivery, JobEvent, Load, MetricsSnapshot,
+    NodeOverview, Overview, QueueOverview, Runs, Sample, StoreOverview, TenantMetrics, Urgency,
     Workload,
 };
-pub use meshwork_protocol::progress::Progress;
-pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
-#[cfg(feature = "periodic")]
-pub use meshwork_protocol::schedule::{CatchUp, ScheduleSource};
-pub use meshwork_protocol::store::attempts::AttemptRecord;
-pub use meshwork_protocol::store::debounce::DebounceError;
-pub use meshwork_protocol::store::mesh_limits::{
-    InvalidLimit, Limit, LimitScope, LimitStatus, LimitTarget, LimitUse,
-};
-pub use meshwork_protocol::store::nodes::{NodeState, NodeStatus, QueueRates};
-pub use meshwork_protocol::store::retention::Retention;
-pub use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
-pub use meshwork_protocol::store::rules::Charges;
-pub use meshwork_protocol::store::search::{
-    BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
-};
-pub use meshwork_protocol::store::status::{JobStatus, UnknownStatus};
-pub use meshwork_protocol::store::steps::StepRecord;
-pub use meshwork_protocol::store::{
-    AttemptError, Counts, CrashRule, JobDetails, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
-    QueueStatus, StoreError, UnservedHandler,
-};
-pub use meshwork_protocol::survey::JobScope;
-pub use meshwork_protocol::tags::{Tags, TagsError};
-pub use meshwork_protocol::trace::TraceContext;
-pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
-pub use meshwork_protocol::wire::datagram::Addressee;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
-pub use node::Overviews;
+pub use passes::{Passes, worker_main};
+#[cfg(feature = "periodic")]
+#[doc(hidden)]
+pub use periodic::{CatchUp, ScheduleChangeError, ScheduleError, ScheduleSource, ScheduleStatus};
+#[doc(hidden)]
+pub use plumbing::{
+    ActorRecord, Addressee, Connecting, Connector, DirectLinks, Edge, Links, Share, Stream,
+    TcpConnector, Transmit, WiringRecord,
+};
+#[doc(hidden)]
+pub use setup::{ConfigError, Finding, Placement, Setting, Severity};
+#[cfg(feature = "settings")]
+#[doc(hidden)]
+pub use setup::{SettingError, parse_duration};
+#[doc(hidden)]
+pub use stores::{CrashRule, Retention, StoreClock};
+#[cfg(feature = "sqlite")]
+#[doc(hidden)]
+pub use stores::{Durability, SqliteOptions};
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use stores::{PostgresOptions, UrlError};
+
+// The result of the deprecated `Mesh::job`, and what the binary needs from the library.
+#[doc(hidden)]
+pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use node::commands;
 #[doc(hidden)]
-pub use node::control;
-pub use node::{
-    ConfigError, Finding, HealthCheck, HealthReport, Mesh, MeshBuilder, Sample, Setting, Severity,
-    ShutdownReport, StartError, Store, read_key_file,
-};
-#[cfg(feature = "periodic")]
-pub use node::{Schedule, ScheduleChangeError, ScheduleError, ScheduleStatus};
-#[cfg(feature = "settings")]
-pub use node::{SettingError, parse_duration};
-pub use node::{Singleton, SingletonContext};
-pub use outcome::{JobFailed, Outcome};
-#[cfg(target_os = "linux")]
-pub use passes::{Passes, worker_main};
-pub use wiring::placement::Placement;
-pub use wiring::record::{ActorRecord, Edge, Share, WiringRecord};
+pub use node::{Overviews, control};
 
-/// Re-exports the types that most programs need. Import them with `use meshwork::prelude::*`.
+/// The names that a job, a flow and a durable actor need: `use meshwork::prelude::*`.
+///
+/// Import [`Client`], [`Tenant`] and [`JobId`] by name. Many programs have such types of their own,
+/// which a second glob import would make ambiguous.
 pub mod prelude {
+    #[doc(no_inline)]
+    pub use crate::membership::{MembershipDelivery, MembershipEvent};
+    #[doc(no_inline)]
+    pub use crate::setup::Placement;
+    #[doc(no_inline)]
     pub use crate::{
-        Batch, Data, Delivery, Enqueue, EnqueueError, Job, JobContext, JobError, JobOptions,
-        MembershipDelivery, MembershipEvent, Mesh, Outcome, OutcomeError, Placement, StartError,
-        StopReason, Store, Subscribe, Ticket,
+        Batch, Data, Delivery, DurableActor, DurableContext, Enqueue, EnqueueError, FirstOf,
+        Handles, Job, JobContext, JobError, JobOptions, Mesh, Outcome, OutcomeError, SendSignal,
+        Signal, StartError, StopReason, Store, Subscribe, Ticket,
     };
 }

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use meshwork::{Client, JobState, Mesh, MeshBuilder, Store};
+use meshwork::admin::JobState;
+use meshwork::{Client, Mesh, MeshBuilder, Store};
 
 /// A worker process. Dropping it is a `kill -9`.
 pub(crate) struct Worker(Child);

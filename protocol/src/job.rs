@@ -672,6 +672,7 @@ impl RetryPolicy {
     /// Timeouts and retryable errors are retried while attempts remain. Panics, undecodable
     /// arguments and permanent errors are never retried, because another attempt would fail in the
     /// same way. Snoozing does not count as an attempt, so a job can snooze any number of times.
+    #[doc(hidden)]
     pub fn decide(
         &self,
         job: &JobId,

@@ -47,11 +47,13 @@ impl Member {
     /// the state. The address is a tie-breaker: two processes with the same node name can get the
     /// same generation if they use different stores, and all members must still agree on which
     /// record wins.
+    #[doc(hidden)]
     pub fn precedence(&self) -> (GenerationAt, Incarnation, MemberState) {
         (self.generation_at(), self.incarnation, self.state)
     }
 
     /// Returns the generation and gossip address, which together identify this run of the node.
+    #[doc(hidden)]
     pub fn generation_at(&self) -> GenerationAt {
         GenerationAt { generation: self.generation, gossip: self.gossip }
     }

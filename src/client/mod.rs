@@ -144,7 +144,8 @@ impl Client {
     /// # Examples
     ///
     /// ```
-    /// use meshwork::{Client, UntypedEnqueue};
+    /// use meshwork::jobs::UntypedEnqueue;
+    /// use meshwork::Client;
     /// use serde_json::{Value, json};
     ///
     /// async fn resize(client: &Client) -> Result<Value, Box<dyn std::error::Error>> {

@@ -87,17 +87,31 @@ impl JobContext {
         job.into_child(parent.child(name.as_ref()), self.tenant())
     }
 
-    /// Enqueues `job` as the [child](Self::child) called `name`, which inherits the tenant and is not
-    /// duplicated by a retry.
+    /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.
+    ///
+    /// Its id is [derived](Self::child) from `name`. It is not cancelled with the current job. For a
+    /// job that is, and whose outcome you can await, use [`start_child`](Self::start_child).
     ///
     /// # Errors
     /// Returns an [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
-    pub async fn enqueue_child<J: Job>(
+    pub async fn enqueue_detached<J: Job>(
         &self,
         name: impl AsRef<str>,
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         self.enqueue(self.child(name, job)).await
+    }
+
+    /// Does the same as [`enqueue_detached`](Self::enqueue_detached).
+    #[deprecated(
+        note = "use `enqueue_detached`, or `start_child` to cancel the job with its parent"
+    )]
+    pub async fn enqueue_child<J: Job>(
+        &self,
+        name: impl AsRef<str>,
+        job: Enqueue<J>,
+    ) -> Result<Ticket<J>, EnqueueError> {
+        self.enqueue_detached(name, job).await
     }
 
     /// Refuses a flow's successor if the flow itself holds its unique key, because it would vanish.

@@ -19,7 +19,8 @@ use super::JobContext;
 /// ```
 /// use std::time::Duration;
 ///
-/// use meshwork::{AttemptHook, AttemptResult, JobContext};
+/// use meshwork::handlers::{AttemptHook, AttemptResult};
+/// use meshwork::JobContext;
 ///
 /// /// Logs each attempt. A real hook might update a gauge and a histogram instead.
 /// struct Measured;

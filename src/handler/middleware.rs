@@ -20,7 +20,8 @@ use super::{JobContext, JobError};
 /// # Examples
 ///
 /// ```
-/// use meshwork::{Middleware, Next, prelude::*};
+/// use meshwork::handlers::{Middleware, Next};
+/// use meshwork::prelude::*;
 ///
 /// tokio::task_local!(static LOCALE: String);
 ///

@@ -289,7 +289,7 @@ impl JobContext {
     /// The new job is stored immediately, so a retry of the current job enqueues a duplicate. There are
     /// three ways to avoid that:
     ///
-    /// - Use [`enqueue_child`](Self::enqueue_child), which derives the new job's id from the current
+    /// - Use [`enqueue_detached`](Self::enqueue_detached), which derives the new job's id from the current
     ///   job's id, and also passes on the tenant.
     /// - Give it a [`unique`](crate::Enqueue::unique) key derived from that id. This prevents duplicates
     ///   only until the new job has finished.
@@ -380,7 +380,8 @@ impl fmt::Debug for JobContext {
 /// # Examples
 ///
 /// ```
-/// use meshwork::{DataType, FromAttempt, prelude::*};
+/// use meshwork::handlers::{DataType, FromAttempt};
+/// use meshwork::prelude::*;
 ///
 /// struct Pool;
 /// struct Connection(Data<Pool>);

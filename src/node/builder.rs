@@ -757,7 +757,7 @@ impl MeshBuilder {
     ///
     /// ```
     /// # use meshwork::prelude::*;
-    /// use meshwork::TenantOptions;
+    /// use meshwork::limits::TenantOptions;
     ///
     /// let node = Mesh::builder("worker-1").tenant("acme", TenantOptions::new().weight(3));
     /// ```
@@ -786,7 +786,8 @@ impl MeshBuilder {
     /// # Examples
     ///
     /// ```
-    /// use meshwork::{Limit, LimitTarget, Mesh};
+    /// use meshwork::limits::LimitTarget;
+    /// use meshwork::{Limit, Mesh};
     ///
     /// let builder = Mesh::builder("a")
     ///     .limit("partner/*", Limit::new().concurrency(2))
@@ -959,7 +960,7 @@ impl MeshBuilder {
     /// ```
     /// # use meshwork::prelude::*;
     /// # use std::time::Duration;
-    /// use meshwork::Retention;
+    /// use meshwork::stores::Retention;
     ///
     /// let hour = Duration::from_secs(3_600);
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));

@@ -181,7 +181,7 @@ impl Drop for EnteredHere {
 /// fn main() -> std::process::ExitCode {
 ///     let registry = PassRegistry::new();
 ///     registry.register_job::<Square>(|Square(n), _| Ok(n * n)).expect("the name is unique");
-///     meshwork::worker_main(registry)
+///     meshwork::passes::worker_main(registry)
 /// }
 /// ```
 pub trait RegisterJob {

@@ -47,8 +47,12 @@ use tokio::sync::{Mutex, mpsc, watch};
 pub use meshwork_actors::passes::client::pass::{
     Completion, Pass, PassError, PassOutcome, SubmitError,
 };
-pub use meshwork_actors::passes::client::{CallError, ClientOptions, PassClient};
+pub use meshwork_actors::passes::client::{
+    CallError, ClientOptions, InlinePoller, PassClient, Prepared, PreparedBatch,
+    Sink as CompletionSink,
+};
 pub use meshwork_actors::passes::directory::host::{JoinError, PassHost};
+pub use meshwork_actors::passes::directory::process::ProcessIdentity;
 pub use meshwork_actors::passes::directory::recovery::{
     ReclaimReport, ReclaimerOptions, WorkerSeen,
 };
@@ -66,10 +70,10 @@ pub use meshwork_actors::passes::pass_submitter::PassSubmitter;
 pub use meshwork_actors::passes::pass_worker::PassWorker;
 pub use meshwork_actors::passes::watchdog::Watchdog;
 pub use meshwork_actors::passes::worker::registry::{
-    PassCall, PassPlace, PassRegistry, PassReply, RegisterError, Registered,
+    Closure as PassClosure, PassCall, PassPlace, PassRegistry, PassReply, RegisterError, Registered,
 };
 pub use meshwork_actors::passes::worker::thread::{WorkerOptions, WorkerThread};
-pub use meshwork_protocol::passes::layout::Geometry;
+pub use meshwork_protocol::passes::layout::{Geometry, GeometryError, HeaderError};
 pub use meshwork_protocol::passes::polling::Spin;
 pub use meshwork_protocol::passes::{ClientIndex, ClosureId, PassId, Priority, WorkerIndex};
 

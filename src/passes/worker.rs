@@ -69,7 +69,7 @@ enum Command {
 /// fn main() -> std::process::ExitCode {
 ///     let registry = PassRegistry::new();
 ///     registry.register("echo", |call| Ok::<_, String>(call.args.to_vec())).expect("a free name");
-///     meshwork::worker_main(registry)
+///     meshwork::passes::worker_main(registry)
 /// }
 /// ```
 pub fn worker_main(registry: PassRegistry) -> ExitCode {

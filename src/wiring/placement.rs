@@ -21,7 +21,8 @@ use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
 /// # Examples
 ///
 /// ```
-/// use meshwork::{Mesh, Placement};
+/// use meshwork::setup::Placement;
+/// use meshwork::Mesh;
 ///
 /// // Run async handlers on four threads, regardless of the number of CPUs.
 /// let node = Mesh::builder("worker-1").placement(Placement::default().tenant_arbiters(4));

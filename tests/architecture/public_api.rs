@@ -87,6 +87,11 @@ fn name_of(item: &Item) -> Option<String> {
 
 /// The names that a file makes public of others', and the paths that they stand for; `*` for all.
 fn exports(file: &SourceFile) -> Vec<(String, Vec<String>)> {
+    exports_where(file, |_| true)
+}
+
+/// Returns the exports whose attributes pass `keep`.
+fn exports_where(file: &SourceFile, keep: fn(&[Attribute]) -> bool) -> Vec<(String, Vec<String>)> {
     fn collect(tree: &UseTree, path: &[String], to: &mut Vec<(String, Vec<String>)>) {
         let with = |last: &dyn ToString| [path, &[last.to_string()]].concat();
         match tree {
@@ -101,6 +106,7 @@ fn exports(file: &SourceFile) -> Vec<(String, Vec<String>)> {
     for item in &file.syntax.items {
         if let Item::Use(item) = item
             && is_public(&item.vis)
+            && keep(&item.attrs)
         {
             collect(&item.tree, &[], &mut all);
         }
@@ -328,6 +334,23 @@ fn the_public_api_is_as_it_was() {
         gone.concat(),
         new.concat()
     );
+}
+
+fn is_hidden(attributes: &[Attribute]) -> bool {
+    attributes.iter().any(|it| line(&it.meta) == "doc(hidden)")
+}
+
+#[test]
+fn the_root_documents_few_names_and_hides_only_released_ones() {
+    let libraries = Libraries::read();
+    let root = libraries.module("crate", &[]).unwrap().file;
+    let documented = exports_where(root, |attributes| !is_hidden(attributes)).len();
+    assert!(documented <= 55, "the root documents {documented} names; move some to their topics");
+    let released = include_str!("../released/68ddb6a3/public_api.txt");
+    for (name, _) in exports_where(root, is_hidden) {
+        let path = format!("meshwork::{name}");
+        assert!(released.lines().any(|it| it == path), "{path} is new, and needs no alias");
+    }
 }
 
 /// Splits a line of a listing into tokens, without the spellings that make no difference to a caller.

@@ -31,7 +31,7 @@ fn leaf(name: &str) -> Enqueue<Leaf> {
 }
 
 async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
-    let is_repeat = cx.enqueue_child("one", leaf("one")).await?.is_duplicate();
+    let is_repeat = cx.enqueue_detached("one", leaf("one")).await?.is_duplicate();
     assert_eq!(is_repeat, cx.attempt() > 1);
     let mut batch: Batch = ["a", "b"].into_iter().map(|name| cx.child(name, leaf(name))).collect();
     batch.push(cx.child("foreign", leaf("foreign").tenant("other")));

@@ -4,10 +4,11 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use meshwork::flows::SendFirstOf;
 use meshwork::prelude::*;
 use meshwork::testing::{self, TestMesh};
 use meshwork::{
-    Batch, EnqueueError, JobId, JobState, MeshBuilder, SendFirstOf, SendSignal, Signal, SignalError,
+    Batch, EnqueueError, JobId, JobState, MeshBuilder, SendSignal, Signal, SignalError,
 };
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
@@ -283,7 +284,7 @@ async fn month(Month(month): Month, cx: JobContext) -> Result<u32, JobError> {
     let key = cx.idempotency_key("bill").replace(&cx.id().to_string(), "ID");
     let bill = cx.start_child("bill", note(&format!("{key} {cents}"))).await?;
     cx.outcome("billed", &bill).await?;
-    cx.enqueue_child("mail", note("mail")).await?;
+    cx.enqueue_detached("mail", note("mail")).await?;
     if month == 3 { Ok(cx.run()) } else { cx.continue_with(&Month(month + 1)).await }
 }
 
@@ -314,7 +315,7 @@ async fn a_flow_continues_with_its_parent_and_its_unread_signals() {
 #[actix::test]
 async fn a_rewind_repeats_a_handled_failure_and_all_that_followed() {
     let (test, ticket, log) = start(async |cx: JobContext| {
-        cx.enqueue_child("outside", note("outside")).await?;
+        cx.enqueue_detached("outside", note("outside")).await?;
         let before = cx.start_child("before", note("before")).await?;
         let id: JobId = cx.step("id", async { Ok(before.ticket().id()) }).await?;
         assert_eq!(id, before.ticket().id());

@@ -2,9 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{JobId, JobState, RewindError, SendSignal, Signal};
+use meshwork::{JobId, JobState, SendSignal, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 

@@ -156,7 +156,7 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     let mesh = mesh.data(gate.clone()).start().await.unwrap();
     let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
     let signal = |key: &str| {
-        let signal = meshwork::SendSignal::to_unique::<Slow>(key, &crate::waits::Paid(1));
+        let signal = SendSignal::to_unique::<Slow>(key, &crate::waits::Paid(1));
         mesh.signal_or_start(signal, job("impatient").unique(key).run_after(crate::waits::HOUR))
     };
     let holder = signal("held").await.unwrap();

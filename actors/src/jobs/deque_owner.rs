@@ -157,6 +157,7 @@ pub struct DequeOwner {
 
 impl DequeOwner {
     /// Creates the actor that drives the `dispatcher` state machine.
+    #[doc(hidden)]
     pub fn new(dispatcher: Dispatcher, setup: Setup, recipients: Recipients) -> Self {
         Self {
             driver: Driver::new(dispatcher),

@@ -89,6 +89,7 @@ pub struct MembershipStore {
 impl MembershipStore {
     /// Creates the actor that drives the `members` state machine and publishes the member table in
     /// `table`.
+    #[doc(hidden)]
     pub fn new(
         members: Members,
         table: Arc<ArcSwap<MemberTable>>,

@@ -52,6 +52,7 @@ pub struct PassSubmitter {
 impl PassSubmitter {
     /// Creates the actor. The client's [completion callback](PassClient::route_to) must already be
     /// set.
+    #[doc(hidden)]
     pub fn new(client: PassClient, recipients: Recipients) -> Self {
         Self { client, recipients }
     }

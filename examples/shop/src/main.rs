@@ -16,8 +16,9 @@ use std::net::TcpListener;
 use actix_web::dev::Service;
 use actix_web::error::{ErrorBadRequest, ErrorInternalServerError};
 use actix_web::{App, HttpServer, post, web};
+use meshwork::periodic::CatchUp;
 use meshwork::prelude::*;
-use meshwork::{AppRuntime, CatchUp, Client, Schedule};
+use meshwork::{AppRuntime, Client, Schedule};
 use sqlx::PgPool;
 
 use crate::jobs::{Fulfil, Revenue};

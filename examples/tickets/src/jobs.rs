@@ -2,7 +2,6 @@
 
 use anyhow::Context;
 use meshwork::prelude::*;
-use meshwork::{DurableActor, DurableContext, Handles};
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 
@@ -23,7 +22,7 @@ pub async fn fulfil(job: Fulfil, pool: Data<PgPool>, cx: JobContext) -> Result<(
     let booking = cx.start_child("book", Concert::message(&concert, &Book)).await?;
     let seat = cx.outcome("booked", &booking).await?.into_result();
     let seat = seat.map_err(JobError::permanent_from)?;
-    cx.enqueue_child("confirm", Enqueue::new(&Confirm { order, seat })).await?;
+    cx.enqueue_detached("confirm", Enqueue::new(&Confirm { order, seat })).await?;
     Ok(())
 }
 

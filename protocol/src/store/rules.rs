@@ -147,6 +147,7 @@ impl CrashRule {
     /// actually run. A later job may have run too, if an earlier one had finished but its result
     /// was not yet stored. To be safe, a job that is marked as started and must not run again is
     /// always treated as having run. So is a started message to a durable actor, which needs no slot.
+    #[doc(hidden)]
     pub fn orphan(self, end: LeaseEnd, slots: u32, held: &[HeldJob]) -> Vec<Orphaned> {
         let jobs = held.iter().filter(|job| !job.is_message);
         let mut starts: Vec<u64> = jobs.filter_map(|job| job.started).collect();

@@ -4,7 +4,8 @@ use std::io::{self, Read};
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::{ActorVersion, Tenant};
+use meshwork::Tenant;
+use meshwork::durable_actors::ActorVersion;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::store::limits::STATE_BYTES_MAX;
 use meshwork_protocol::store::mesh_limits::excerpt;

@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::{ActorCursor, ActorQuery, ActorSummary, ActorTimer, Tenant};
+use meshwork::Tenant;
+use meshwork::durable_actors::{ActorCursor, ActorQuery, ActorSummary, ActorTimer};
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_protocol::durable::roster::limits::MESSAGES_COUNTED_MAX;
 

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshwork::{RetentionStatus, parse_duration};
+use meshwork::parse_duration;
+use meshwork::stores::RetentionStatus;
 use meshwork_protocol::store::limits::RETENTION_MIN;
 use meshwork_protocol::store::retention_rules::check_rule;
 use serde_json::json;

@@ -382,7 +382,8 @@ impl JobContext {
     /// # Examples
     ///
     /// ```
-    /// # use meshwork::{SendFirstOf, Signal, prelude::*};
+    /// # use meshwork::flows::SendFirstOf;
+    /// # use meshwork::{Signal, prelude::*};
     /// fn decide<Yes: Signal, No: Signal>(
     ///     cx: &JobContext,
     /// ) -> impl Future<Output = Result<bool, JobError>> + Send {

@@ -39,7 +39,7 @@ pub(super) const NONE: &str = "none";
 /// # Examples
 ///
 /// ```
-/// let slots = meshwork::Setting::all().iter().find(|setting| setting.key() == "slots").unwrap();
+/// let slots = meshwork::setup::Setting::all().iter().find(|setting| setting.key() == "slots").unwrap();
 /// assert_eq!(slots.variable(), "MESHWORK_SLOTS");
 /// ```
 #[derive(Debug)]

@@ -26,7 +26,7 @@ impl Mesh {
     ///
     /// ```
     /// # async fn run(mesh: meshwork::Mesh) -> Result<(), meshwork::StoreError> {
-    /// let (query, mut cursor) = (meshwork::ActorQuery::new().name("account"), None);
+    /// let (query, mut cursor) = (meshwork::durable_actors::ActorQuery::new().name("account"), None);
     /// loop {
     ///     let page = mesh.actors(&query, cursor, 100).await?;
     ///     for actor in page.actors {

@@ -22,9 +22,10 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// # async fn example(mesh: meshwork::Mesh) -> Result<(), meshwork::LimitError> {
+    /// # async fn example(mesh: meshwork::Mesh) -> Result<(), meshwork::limits::LimitError> {
     /// use std::time::Duration;
-    /// use meshwork::{Limit, LimitTarget};
+    /// use meshwork::limits::LimitTarget;
+    /// use meshwork::Limit;
     ///
     /// // Two jobs at a time for each partner, and eight for this one.
     /// mesh.set_limit("partner/*", Limit::new().concurrency(2)).await?;

@@ -801,8 +801,11 @@ impl Mesh {
     ///
     /// # Examples
     ///
+    /// Prefer [`search`](Self::search), which has more filters and which a `Client` has too.
+    ///
     /// ```
-    /// use meshwork::{JobFilter, JobState, Mesh, StoreError};
+    /// use meshwork::admin::{JobFilter, JobState};
+    /// use meshwork::{Mesh, StoreError};
     ///
     /// /// Requeues all dead jobs and returns their number.
     /// async fn retry_dead_jobs(mesh: &Mesh) -> Result<usize, StoreError> {
@@ -1054,7 +1057,8 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// # use meshwork::{Await, prelude::*};
+    /// # use meshwork::messages::Await;
+    /// # use meshwork::prelude::*;
     /// # async fn run<J: Job>(mesh: Mesh, ticket: Ticket<J>) -> Result<(), Box<dyn std::error::Error>> {
     /// let recorded = mesh.outcomes().send(Await(ticket.id())).await??;
     /// let outcome = Outcome::<J::Output>::try_from(recorded)?;

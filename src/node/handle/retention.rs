@@ -22,7 +22,7 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// # async fn example(mesh: meshwork::Mesh) -> Result<(), meshwork::RetentionError> {
+    /// # async fn example(mesh: meshwork::Mesh) -> Result<(), meshwork::stores::RetentionError> {
     /// mesh.set_retention("succeeded:queue:audit", None).await?;
     /// mesh.set_retention("succeeded", std::time::Duration::from_secs(3_600)).await?;
     /// # Ok(())

@@ -107,7 +107,7 @@ impl Mesh {
     /// # Examples
     ///
     /// ```no_run
-    /// # async fn maintain(mesh: meshwork::Mesh) -> Result<(), meshwork::ScheduleChangeError> {
+    /// # async fn maintain(mesh: meshwork::Mesh) -> Result<(), meshwork::periodic::ScheduleChangeError> {
     /// mesh.pause_schedule("nightly").await?;
     /// // Do the maintenance, then make up for the run that it displaced.
     /// mesh.resume_schedule("nightly").await?;

@@ -25,7 +25,8 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// use meshwork::{JobQuery, JobStatus, Mesh, StoreError};
+    /// use meshwork::admin::{JobQuery, JobStatus};
+    /// use meshwork::{Mesh, StoreError};
     ///
     /// /// Requeues the dead jobs whose arguments mention a customer.
     /// async fn retry_customer(mesh: &Mesh, email: &str) -> Result<(), StoreError> {

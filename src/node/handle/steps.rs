@@ -104,7 +104,7 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// # async fn example(mesh: meshwork::Mesh, order: meshwork::JobId) -> Result<(), meshwork::RewindError> {
+    /// # async fn example(mesh: meshwork::Mesh, order: meshwork::JobId) -> Result<(), meshwork::flows::RewindError> {
     /// // The stored quote has expired, so every retry fails.
     /// mesh.rewind(order, "quote").await?;
     /// # Ok(()) }
@@ -124,7 +124,7 @@ impl Mesh {
     /// ```
     /// # use meshwork::prelude::*;
     /// use futures_util::StreamExt;
-    /// use meshwork::JobUpdate;
+    /// use meshwork::jobs::JobUpdate;
     /// # #[derive(serde::Serialize, serde::Deserialize)] struct Resize(u64);
     /// # impl Job for Resize { const NAME: &'static str = "resize"; type Output = u64; }
     ///

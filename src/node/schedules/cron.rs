@@ -64,12 +64,13 @@ pub fn time_zone(name: &str) -> Option<TimeZone> {
 /// # Examples
 ///
 /// ```no_run
-/// use meshwork::{CatchUp, Schedule};
+/// use meshwork::periodic::CatchUp;
+/// use meshwork::Schedule;
 ///
 /// // At 03:00 Berlin time, Monday to Friday, or as soon as a node runs after that.
 /// let schedule =
 ///     Schedule::cron("0 3 * * MON-FRI")?.in_zone("Europe/Berlin")?.catch_up(CatchUp::Latest)?;
-/// # Ok::<(), meshwork::ScheduleError>(())
+/// # Ok::<(), meshwork::periodic::ScheduleError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Schedule {

@@ -7,10 +7,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use meshwork::flows::RewindError;
 use meshwork::prelude::*;
 use meshwork::{
-    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder,
-    RewindError, SendSignal, Signal, SignalError, Tenant,
+    Chunk, DurableActor, DurableContext, Handles, JobId, JobRow, JobState, MeshBuilder, SendSignal,
+    Signal, SignalError, Tenant,
 };
 use serde::{Deserialize, Serialize};
 

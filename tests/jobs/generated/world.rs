@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use meshwork::{JobId, Mesh, RewindError, SendSignal};
+use meshwork::flows::RewindError;
+use meshwork::{JobId, Mesh, SendSignal};
 
 use super::program::Label;
 

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use meshwork::durable_actors::{ActorError, ActorQuery, ActorVersion};
 use meshwork::prelude::*;
-use meshwork::{
-    ActorError, ActorQuery, ActorVersion, Client, DurableActor, DurableContext, Handles, Tenant,
-};
+use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::store::turns::{CommitTurn, State};
 use meshwork_test_support::cli::place::Place;

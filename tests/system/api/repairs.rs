@@ -1,8 +1,9 @@
 //! Finds, resumes and rewinds flows through every front end. No node has their handler, so they stay as
 //! an action leaves them.
 
+use meshwork::Client;
+use meshwork::flows::RewindError;
 use meshwork::prelude::*;
-use meshwork::{Client, RewindError};
 use meshwork_protocol::job::Disposition;
 use meshwork_protocol::store::limits::HALT_DELAY;
 use meshwork_protocol::store::mailbox::Tie;

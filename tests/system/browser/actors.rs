@@ -1,7 +1,8 @@
 //! Tests the views of actors and singletons.
 
+use meshwork::durable_actors::ActorVersion;
 use meshwork::prelude::*;
-use meshwork::{ActorVersion, Client, DurableActor, DurableContext, Handles, Tenant};
+use meshwork::{Client, DurableActor, DurableContext, Handles, Tenant};
 use meshwork_protocol::durable::Holder;
 use meshwork_protocol::store::turns::{CommitTurn, State};
 use serde::{Deserialize, Serialize};

@@ -130,6 +130,7 @@ impl PassHost {
 
     /// Creates a host backed by private heap memory instead of a shared file, for tests and memory
     /// checkers.
+    #[doc(hidden)]
     pub fn on_heap(layout: Layout, locks: Arc<LockFile>) -> Arc<Self> {
         Self::over(PassRing::on_heap(layout), locks)
     }
@@ -185,6 +186,7 @@ impl PassHost {
 
     /// Returns a low-level view of the data structures in the directory's shared-memory file.
     #[inline(always)]
+    #[doc(hidden)]
     pub fn ring(&self) -> &Arc<PassRing> {
         &self.ring
     }
@@ -253,6 +255,7 @@ impl PassHost {
     /// # Errors
     ///
     /// Returns the operating system's error if locking fails for another reason.
+    #[doc(hidden)]
     pub fn lock_worker(&self, worker: WorkerIndex) -> io::Result<Option<ByteLock>> {
         self.locks.try_lock(worker.lock_byte())
     }
@@ -262,6 +265,7 @@ impl PassHost {
     /// # Errors
     ///
     /// Returns the operating system's error if locking fails for another reason.
+    #[doc(hidden)]
     pub fn lock_client(&self, client: ClientIndex) -> io::Result<Option<ByteLock>> {
         self.locks.try_lock(client.lock_byte())
     }
@@ -272,6 +276,7 @@ impl PassHost {
     /// # Errors
     ///
     /// Returns a [`JoinError`] if no row is free, locking fails, or this process was forked.
+    #[doc(hidden)]
     pub fn join_worker(&self, name: &str) -> Result<WorkerSeat, JoinError> {
         let role = "workers";
         if !self.ring.is_here() {
@@ -306,6 +311,7 @@ impl PassHost {
     /// Each pass is requeued, or completes as `Poisoned`, `TimedOut` or `Interrupted`.
     ///
     /// `lock` must be the lock of that row, from [`lock_worker`](Self::lock_worker).
+    #[doc(hidden)]
     pub fn reclaim_worker(&self, worker: WorkerIndex, lock: &ByteLock) -> Recovered {
         let row = self.ring.worker(worker);
         let death = Death::of(row.deadline(), self.had_company(worker));
@@ -397,6 +403,7 @@ impl PassHost {
     }
 
     /// Removes an exiting worker from the worker table. The worker must not have a claimed pass.
+    #[doc(hidden)]
     pub fn leave_worker(&self, seat: WorkerSeat) {
         if self.ring.is_here() {
             // Somebody may have woken this one for a pass that it will not take.
@@ -419,6 +426,7 @@ impl PassHost {
     ///
     /// Returns a [`JoinError`] if no row is free, the name is too long, locking fails, or this
     /// process was forked.
+    #[doc(hidden)]
     pub fn join_client(&self, name: &str) -> Result<SlotRange, JoinError> {
         let role = "clients";
         if !self.ring.is_here() {

@@ -30,6 +30,7 @@ impl ProcessIdentity {
     }
 
     /// Reads the process identity that is stored in a worker's or client's row.
+    #[doc(hidden)]
     pub fn of(holder: &Holder) -> Self {
         Self {
             pid: holder.pid.load(Relaxed),
@@ -39,6 +40,7 @@ impl ProcessIdentity {
     }
 
     /// Stores this identity in a worker's or client's row.
+    #[doc(hidden)]
     pub fn write(&self, holder: &Holder) {
         holder.pid.store(self.pid, Relaxed);
         holder.pid_start.store(self.start, Relaxed);

@@ -215,6 +215,7 @@ impl PassSnapshot {
     /// # Errors
     ///
     /// Returns an error if the lock file cannot be queried.
+    #[doc(hidden)]
     pub fn take(ring: &PassRing, locks: &LockFile) -> io::Result<Self> {
         let taken_us = Clock.now().as_micros();
         let mut workers = worker_rows(ring, locks, taken_us)?;

@@ -1,0 +1,42 @@
+//! Finding and inspecting stored jobs, and managing queues.
+//!
+//! | To | Call | It returns |
+//! |---|---|---|
+//! | Find jobs | [`Mesh::search`](crate::Mesh::search) | pages of [`FoundJob`] |
+//! | Read everything about one job | [`Mesh::job_details`](crate::Mesh::job_details) | [`JobDetails`] |
+//! | Check the states of many known ids | [`Mesh::lookup`](crate::Mesh::lookup) | a [`JobRow`] each |
+//! | See the backlog | [`Mesh::queues`](crate::Mesh::queues) | a [`QueueStatus`] each |
+//!
+//! A [`Client`](crate::Client) has the same methods. [`JobStatus`] is the status that searches and the
+//! dashboard use, and [`JobState`] is the coarser state in the store.
+//!
+//! [`JobFilter`], [`JobPage`], [`JobSummary`] and [`ListPlace`] serve only
+//! [`Mesh::jobs`](crate::Mesh::jobs). Prefer a search, which has more filters.
+//!
+//! # Examples
+//!
+//! ```
+//! use meshwork::admin::{JobQuery, JobStatus};
+//!
+//! # async fn retry(mesh: &meshwork::Mesh) -> Result<(), meshwork::StoreError> {
+//! let mut dead = JobQuery::default();
+//! dead.statuses = vec![JobStatus::Dead];
+//! let page = mesh.search(&dead, None, 100).await?;
+//! mesh.retry_all(page.jobs.iter().map(|job| job.id).collect()).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+pub use meshwork_actors::admin::QueueError;
+pub use meshwork_protocol::job::JobState;
+pub use meshwork_protocol::store::attempts::AttemptRecord;
+pub use meshwork_protocol::store::rules::Charges;
+pub use meshwork_protocol::store::search::{
+    BadCursor, FoundJob, JobQuery, SearchCursor, SearchPage,
+};
+pub use meshwork_protocol::store::status::{JobStatus, UnknownStatus};
+pub use meshwork_protocol::store::{
+    AttemptError, Counts, JobDetails, JobFilter, JobPage, JobRow, JobSummary, ListPlace,
+    QueueStatus, UnservedHandler,
+};
+pub use meshwork_protocol::survey::JobScope;

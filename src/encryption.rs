@@ -1,0 +1,21 @@
+//! The keys that encrypt and authenticate the traffic between nodes.
+//!
+//! Give each node the same [`Key`] with [`MeshBuilder::key_file`](crate::MeshBuilder::key_file).
+//! A [`Keyring`] sends with its first key and accepts all of them. To rotate a key without a stop,
+//! add the new key on every node, then move it to the front, and then remove the old one.
+//!
+//! # Examples
+//!
+//! ```
+//! use meshwork::Mesh;
+//! use meshwork::encryption::{Key, Keyring};
+//!
+//! async fn accept_both(mesh: &Mesh, old: Key, new: Key) -> Result<(), Box<dyn std::error::Error>> {
+//!     Ok(mesh.set_keyring(Keyring::new([old, new])?).await?)
+//! }
+//! ```
+
+pub use meshwork_protocol::id::KeyId;
+pub use meshwork_protocol::transport::keyring::{Encryption, Key, KeyError, Keyring, KeyringError};
+
+pub use crate::node::read_key_file;

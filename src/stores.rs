@@ -1,0 +1,27 @@
+//! The options of the databases, and how long they keep finished jobs.
+//!
+//! All nodes of a mesh share one [`Store`]. Use PostgreSQL for several machines, SQLite for one, and
+//! memory for tests. A URL or a path is usually all that a store needs. [`Retention`] bounds its size.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use meshwork::{Mesh, Store, stores::Retention};
+//!
+//! let retention = Retention::new().succeeded(Duration::from_secs(3_600));
+//! let node = Mesh::on(Store::memory()).retention(retention);
+//! ```
+
+pub use meshwork_actors::store::StoreClock;
+#[cfg(feature = "postgres")]
+pub use meshwork_actors::store::postgres::{PostgresOptions, UrlError};
+#[cfg(feature = "sqlite")]
+pub use meshwork_actors::store::sqlite::{Durability, SqliteOptions};
+pub use meshwork_protocol::store::CrashRule;
+pub use meshwork_protocol::store::retention::Retention;
+pub use meshwork_protocol::store::retention_policy::{RetentionError, RetentionStatus};
+
+#[doc(no_inline)]
+pub use crate::{Store, StoreError};
