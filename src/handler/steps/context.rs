@@ -135,7 +135,7 @@ impl JobContext {
     ///
     /// The deadline is stored once. A later retry does not sleep again, and a different `duration` has
     /// no effect on a sleep that has begun. A sleeping job can be cancelled, does not
-    /// [expire](crate::Terms::expires), and keeps its unique and serial keys.
+    /// [expire](crate::Enqueue::expires_in), and keeps its unique and serial keys.
     ///
     /// # Errors
     /// Returns a permanent error for an [at-most-once](crate::Enqueue::at_most_once) job, which could
