@@ -261,7 +261,7 @@ groups:
           action: Run `meshwork status` to find the handler and its error. Fix the cause or roll back, as `meshwork runbook stuck-job` explains.
 
       - alert: MeshworkKeyBlocked
-        expr: max(max_over_time(meshwork_attention{kind="blocked_key"}[1m])) > 0
+        expr: max(meshwork_attention{kind="blocked_key"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -269,7 +269,7 @@ groups:
           action: Run `meshwork status` to find that job. Signal it, run it now or cancel it. If your flows hold their keys for long by design, remove this alert.
 
       - alert: MeshworkQueueStalled
-        expr: max(max_over_time(meshwork_attention{kind="stalled_queue"}[1m])) > 0
+        expr: max(meshwork_attention{kind="stalled_queue"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

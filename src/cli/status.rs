@@ -129,9 +129,7 @@ fn table(status: &Status) -> String {
 
 /// Returns a paragraph for each problem, except for the kinds that have exact counts of their own.
 fn attention(status: &Status) -> String {
-    let Some(problems) = &status.attention else {
-        return "needs attention: not known yet\n\n".into();
-    };
+    let problems = status.attention.as_deref().unwrap_or_default();
     let counted = [AttentionKind::Unserved, AttentionKind::HaltedFlow].map(AttentionKind::name);
     let mut text = String::new();
     for it in problems.iter().filter(|it| !counted.contains(&it.kind.as_str())) {

@@ -27,7 +27,8 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
-            if holder.is_absent(&self.store.call(Leases).await?) {
+            // Whoever ends a halt expects a start, and has to learn if none follows.
+            if before.is_absent(&self.store.call(Leases).await?) {
                 holder.dismissed = holder.token;
             }
             if holder == before {

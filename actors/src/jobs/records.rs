@@ -126,6 +126,8 @@ pub(crate) fn ended(
         metrics.attempts().succeeded(queue);
     } else if has_failed {
         metrics.attempts().failed(queue, &job.handler, error.unwrap_or_default(), unix_ms());
+    } else {
+        metrics.attempts().moved(queue);
     }
     let mut activity = metrics.jobs();
     let flow = activity.tenants.row(job.tenant.as_str());

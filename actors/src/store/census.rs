@@ -89,7 +89,10 @@ async fn examine(
     let jobs = stuck::behind(suspects);
     if !jobs.is_empty() {
         let fronts = stuck::fronts(unless_damaged(store.call(ReadWaits { jobs }).await)?);
-        for front in unless_damaged(store.call(Describe::Jobs(fronts)).await)? {
+        let mut fronts = unless_damaged(store.call(Describe::Jobs(fronts)).await)?;
+        // Each census has to choose the same job of a lane.
+        fronts.sort_unstable_by_key(|it| it.id);
+        for front in fronts {
             stuck::add_blocking(findings, front);
         }
     }

@@ -72,7 +72,7 @@ pub enum AttentionKind {
     StuckJob,
     /// Jobs wait behind a serial key or an actor whose first job is not about to run.
     BlockedKey,
-    /// A queue has had due jobs for some time, and none has finished in the last minute.
+    /// A queue has had due jobs for some time, and none has finished recently.
     StalledQueue,
     /// A singleton that has run before is not running on any node.
     AbsentSingleton,

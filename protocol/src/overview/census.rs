@@ -10,7 +10,7 @@ use super::attention::Attention;
 use super::count::Findings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{Rollup, Table};
-use crate::id::QueueName;
+use crate::id::{JobId, QueueName};
 use crate::store::census::{CensusRow, ClaimCensus};
 
 /// The most queues in a census. This keeps the shared row to about 200 KB.
@@ -29,7 +29,7 @@ const LIFETIME_PER_COST: u32 = 150;
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
 
 /// A costlier census still ends after this long, so that problems show within a minute.
-const LIFETIME_PROMPT: Duration = Duration::from_secs(25);
+const LIFETIME_PROMPT: Duration = Duration::from_secs(20);
 
 /// Even for that, counting uses at most 4 % of the store's time.
 const LIFETIME_PER_COST_MIN: u32 = 25;
@@ -42,6 +42,9 @@ pub const CLAIM_MS: u64 = 10_000;
 
 /// Once a census has been expired for this long, a caller waits for the next one.
 const OUTDATED_MS: u64 = 5_000;
+
+/// An unwatched mesh counts once a minute. A census that expired twice as long ago is from before a downtime.
+pub const ABANDONED_MS: u64 = 120_000;
 
 /// How many counts in a row the changes through one node can force.
 pub const FORCED_BURST: u64 = 10;
@@ -75,6 +78,12 @@ pub struct Census {
     /// The singletons without a node, each with its fencing token and the time when that was first seen.
     #[serde(default)]
     pub absent: BTreeMap<String, (u64, u64)>,
+    /// The jobs that hold up their serial keys, each with the time when that was first seen.
+    #[serde(default)]
+    pub blockers: Vec<(JobId, u64)>,
+    /// Since when each queue has had due jobs that no item explains. It is `None` if the counter was an
+    /// older node, which does not look for stuck work.
+    pub backlogs: Option<BTreeMap<QueueName, u64>>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -135,6 +144,8 @@ impl Census {
             attention,
             unreadable_actors: findings.unreadable_actors,
             absent: findings.absent,
+            blockers: Vec::new(),
+            backlogs: Some(BTreeMap::new()),
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: Some(findings.due),
@@ -160,9 +171,11 @@ impl Census {
     }
 
     /// Returns `true` if this census should replace `held`. A slow counter may have overwritten a
-    /// newer census, but one from the future means that the clock was set back.
+    /// newer census, but one from the future means that the clock was set back. An older node's census
+    /// would make the items about stuck work vanish.
     pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
-        self.counted_ms >= held.counted_ms || held.counted_ms > now_ms
+        (self.backlogs.is_some() || held.backlogs.is_none())
+            && (self.counted_ms >= held.counted_ms || held.counted_ms > now_ms)
     }
 }
 

@@ -213,7 +213,7 @@ pub fn compose(facts: &Facts, view: &Viewpoint) -> Overview {
     items.extend(attention::failing_queues(&queues, reports));
     items.extend(queues.iter().filter_map(|row| attention::paused_queue(row, facts.now_ms)));
     items.extend(census.attention.iter().cloned());
-    items.extend(stalled_queues(&queues, reports, &items));
+    items.extend(stalled_queues(census, reports, &items));
     items.sort_by_key(|item| (item.severity, item.kind));
     let mut listed = BTreeMap::new();
     items.retain(|item| *listed.entry(item.kind).and_modify(|n| *n += 1).or_insert(1) <= ITEMS_MAX);

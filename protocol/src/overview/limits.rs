@@ -19,6 +19,15 @@ pub const STUCK_FAILURES: u32 = 5;
 /// How long a job has to stand still. The next census then reports it within a minute of the start.
 pub const STUCK_AFTER_MS: u64 = 30_000;
 
+/// How long a backlog has to be seen with nothing to explain it. After a resume, the nodes report by then.
+pub const BACKLOG_SEEN_MS: u64 = 15_000;
+
+/// How long a job can be due although slots are free, because a chunk may take a minute to fill.
+pub const FILLING_MS: u64 = 65_000;
+
+/// How long the same job has to be seen in front of others. It is the last part of [`STUCK_AFTER_MS`].
+pub const BLOCKER_SEEN_MS: u64 = 20_000;
+
 /// How long a singleton has to be without a node. It exceeds a restart, and the first four backoffs.
 pub const ABSENT_AFTER_MS: u64 = 20_000;
 

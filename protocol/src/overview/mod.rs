@@ -14,7 +14,7 @@ mod holds;
 pub mod limits;
 pub mod linking;
 pub mod sample;
-mod stalls;
+pub mod stalls;
 pub mod stuck;
 mod sum;
 #[cfg(test)]

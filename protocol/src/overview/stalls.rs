@@ -1,10 +1,14 @@
 //! Reports the queues whose due jobs do not start, if no other item explains that.
 
+use std::collections::BTreeMap;
+
 use super::attention::{Attention, AttentionKind, Urgency};
+use super::census::Census;
 use super::figures::QueueOverview;
-use super::limits::STUCK_AFTER_MS;
+use super::limits::{BACKLOG_SEEN_MS, FILLING_MS, STUCK_AFTER_MS};
 use super::words::{counted, span};
-use crate::report::REPORT_QUEUES_MAX;
+use crate::id::QueueName;
+use crate::report::MOVING_WINDOW;
 use crate::store::nodes::{NodeState, NodeStatus};
 
 fn explains(item: &Attention, row: &QueueOverview) -> bool {
@@ -14,45 +18,71 @@ fn explains(item: &Attention, row: &QueueOverview) -> bool {
         && item.queue.as_ref().is_none_or(|it| *it == row.queue)
 }
 
-fn cause(nodes: &[NodeStatus]) -> String {
+/// Returns the [`Census::backlogs`] of a count at `counted_ms`, given the queues and items of its overview.
+pub fn backlogs(
+    queues: &[QueueOverview],
+    items: &[Attention],
+    counted_ms: u64,
+    previous: &Census,
+) -> BTreeMap<QueueName, u64> {
+    let backlog = |row: &QueueOverview| {
+        let since_ms = seen_since(previous, row).unwrap_or(counted_ms).min(counted_ms);
+        (row.queue.clone(), since_ms)
+    };
+    let due = queues.iter().filter(|row| row.oldest_due_age_ms.is_some());
+    due.filter(|row| !items.iter().any(|it| explains(it, row))).map(backlog).collect()
+}
+
+fn seen_since(census: &Census, row: &QueueOverview) -> Option<u64> {
+    census.backlogs.as_ref()?.get(&row.queue).copied()
+}
+
+/// Returns why jobs that have been due for `age_ms` do not start, unless a chunk may still be filling.
+fn cause(nodes: &[NodeStatus], age_ms: u64) -> Option<String> {
     let live =
         || nodes.iter().filter(|it| matches!(it.state, NodeState::Alive | NodeState::Suspect));
     let slots: u64 = live().map(|it| u64::from(it.slots)).sum();
     if slots == 0 {
-        "No node has a slot. Start one that has".into()
+        Some("No node has a slot. Start one that has".into())
     } else if live().all(|it| it.running >= it.slots) {
-        format!(
-            "Running jobs fill the mesh's {}. Cancel those that hang, or add slots",
-            counted(slots, false, "slot")
+        let slots = counted(slots, false, "slot");
+        Some(format!("Running jobs fill the mesh's {slots}. Cancel those that hang, or add slots"))
+    } else if age_ms >= FILLING_MS || live().any(|it| !it.exclusions.is_empty()) {
+        Some(
+            "Some slots are free. Open one of the jobs to see which node or limit holds it back"
+                .into(),
         )
     } else {
-        "Some slots are free. Open one of the jobs to see which node or limit holds it back".into()
+        None
     }
 }
 
 pub(super) fn stalled_queues(
-    queues: &[QueueOverview],
+    census: &Census,
     nodes: &[NodeStatus],
     others: &[Attention],
 ) -> Vec<Attention> {
-    // A full report omits queues, whose rates are then unknown.
-    if nodes.is_empty() || nodes.iter().any(|it| it.queues.len() >= REPORT_QUEUES_MAX) {
-        return Vec::new();
-    }
     let item = |row: &QueueOverview| {
-        let age = span(row.oldest_due_age_ms.filter(|ms| *ms >= STUCK_AFTER_MS)?);
-        if row.jobs.succeeded_per_s + row.jobs.failed_per_s > 0.0
+        let age_ms = row.oldest_due_age_ms.filter(|ms| *ms >= STUCK_AFTER_MS)?;
+        let may_move = |node: &NodeStatus| {
+            node.state != NodeState::Unreachable
+                && node.moving.as_ref().is_none_or(|it| it.contains(&row.queue))
+        };
+        if census.counted_ms < seen_since(census, row)? + BACKLOG_SEEN_MS
+            || nodes.is_empty()
+            || nodes.iter().any(may_move)
             || others.iter().any(|it| explains(it, row))
         {
             return None;
         }
-        let (queue, cause) = (&row.queue, cause(nodes));
+        let (queue, age, cause) = (&row.queue, span(age_ms), cause(nodes, age_ms)?);
         let message = format!(
-            "Jobs of queue {queue} have been due for {age}, and none has finished in the last minute. \
-             {cause}; see docs/RUNBOOK.md#stalled-queue."
+            "Jobs of queue {queue} have been due for {age}, and none has finished for about {} seconds or \
+             more. {cause}; see docs/RUNBOOK.md#stalled-queue.",
+            MOVING_WINDOW.as_secs(),
         );
         let item = Attention::new(AttentionKind::StalledQueue, Urgency::Warning, message);
         Some(Attention { queue: Some(queue.clone()), ..item })
     };
-    queues.iter().filter_map(item).collect()
+    census.queues.iter().filter_map(item).collect()
 }

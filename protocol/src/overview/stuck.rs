@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::count::{Budget, Findings};
 use super::limits::{
-    BUDGET_PER_STUCK_ROW, FAILING_READ_MAX, KEYS_READ_MAX, QUOTED_BYTES_MAX, STUCK_AFTER_MS,
-    STUCK_DEPTH_MIN, STUCK_FAILURES,
+    BLOCKER_SEEN_MS, BUDGET_PER_STUCK_ROW, FAILING_READ_MAX, KEYS_READ_MAX, QUOTED_BYTES_MAX,
+    STUCK_AFTER_MS, STUCK_DEPTH_MIN, STUCK_FAILURES,
 };
 use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
@@ -27,7 +27,7 @@ pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
     let depth = (rows / 2 / lanes.len().max(1)).max(STUCK_DEPTH_MIN);
     let request = |nth: usize| FindStuck {
         text: UNREADABLE,
-        behind_for: Duration::from_millis(STUCK_AFTER_MS),
+        behind_for: Duration::from_millis(STUCK_AFTER_MS - BLOCKER_SEEN_MS),
         lanes: lanes.chunks(LANES_MAX).nth(nth).unwrap_or_default().to_vec(),
         depth,
         held_max: if nth == 0 { rows } else { 0 },
@@ -126,6 +126,19 @@ pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
         ..Attention::new(AttentionKind::StuckJob, urgency, message)
     };
     add(findings, item);
+}
+
+/// Keeps the items of [`add_blocking`] only for jobs that have long been among the `previous` blockers, and
+/// returns the current ones. The front of a busy key may always be a waiting flow, but never the same one.
+pub fn confirm_blockers(findings: &mut Findings, previous: &[(JobId, u64)]) -> Vec<(JobId, u64)> {
+    let (now_ms, mut blockers) = (findings.counted_ms, Vec::new());
+    findings.attention.retain(|item| {
+        let (AttentionKind::BlockedKey, Some(job)) = (item.kind, item.job) else { return true };
+        let since_ms = previous.iter().find(|it| it.0 == job).map_or(now_ms, |it| it.1.min(now_ms));
+        blockers.push((job, since_ms));
+        now_ms >= since_ms + BLOCKER_SEEN_MS
+    });
+    blockers
 }
 
 /// Reports the first job of a serial key, unless it runs or soon will. Others have long waited for it.

@@ -10,7 +10,7 @@ use super::count::{Budget, Count, Findings};
 use super::sample::{cells, landmarks, recent};
 use super::words::{number, period, span};
 use super::*;
-use crate::id::{Generation, QueueName};
+use crate::id::{Generation, JobId, QueueName};
 use crate::member::MemberState;
 use crate::store::JobStatus;
 use crate::store::census::{Basis, CensusRow, Lane, Part, Tally};
@@ -37,6 +37,7 @@ fn node(name: &str, succeeded_per_s: f64, failed_per_s: f64) -> NodeStatus {
         failed_per_s,
         quarantined: Vec::new(),
         exclusions: Vec::new(),
+        moving: Some(Vec::new()),
         links: None,
         unlinked: Vec::new(),
         lease_term: None,
@@ -179,7 +180,7 @@ fn a_census_lasts_in_proportion_to_its_cost() {
         [lifetime(1, 500), lifetime(100, 500), lifetime(5_000, 5_000)],
         [2_000, 15_000, 120_000]
     );
-    assert_eq!(lifetime(800, 800), 25_000, "a large store shows a problem within a minute");
+    assert_eq!(lifetime(800, 800), 20_000, "a large store shows a problem within a minute");
     assert_eq!(lifetime(5_000, 1), 2_000, "a stall is not a cost");
 
     let held_back = Findings { oldest_snapshot_ms: Some(MINUTE_MS), ..Findings::default() };
@@ -465,7 +466,9 @@ fn unlinked_nodes_are_named_on_both_sides_and_need_no_attention() {
 fn a_queue_that_stands_still_is_reported_with_its_cause() {
     let shown = |age_ms: u64, node: NodeStatus, is_paused: bool| {
         let mut facts = facts(vec![node], 1);
-        Arc::make_mut(facts.census.as_mut().unwrap()).queues[0].oldest_due_age_ms = Some(age_ms);
+        let census = Arc::make_mut(facts.census.as_mut().unwrap());
+        census.queues[0].oldest_due_age_ms = Some(age_ms);
+        census.backlogs = Some([(queue("mail", 0).queue, NOW_MS - age_ms)].into());
         facts.paused.extend(is_paused.then(|| (queue("mail", 0).queue, NOW_MS)));
         let items = compose(&facts, &Viewpoint::default()).attention;
         items.into_iter().find(|it| it.kind == AttentionKind::StalledQueue).map(|it| it.message)
@@ -474,10 +477,49 @@ fn a_queue_that_stands_still_is_reported_with_its_cause() {
     for (slots, running, cause) in
         [(0, 0, "No node has a slot"), (4, 4, "4 slots"), (4, 1, "are free")]
     {
-        let message = shown(30_000, NodeStatus { slots, running, ..idle() }, false).unwrap();
+        let node = || NodeStatus { slots, running, ..idle() };
+        let age_ms = if running < slots { 65_000 } else { 30_000 };
+        let message = shown(age_ms, node(), false).unwrap();
         assert!(message.contains(cause), "{message}");
+        assert_eq!(shown(age_ms - 1, node(), false), None);
+        assert_eq!(shown(age_ms, node(), true), None);
+        for moving in [None, Some(vec![queue("mail", 0).queue])] {
+            assert_eq!(shown(age_ms, NodeStatus { moving, ..node() }, false), None);
+        }
     }
-    assert_eq!(shown(29_999, idle(), false), None);
-    assert_eq!(shown(30_000, idle(), true), None);
-    assert_eq!(shown(30_000, node("a", 0.1, 0.0), false), None);
+}
+
+#[test]
+fn a_queue_that_was_just_resumed_is_not_stalled() {
+    let mut facts = facts(vec![node("a", 0.0, 0.0)], 1);
+    facts.paused.push((queue("mail", 0).queue, NOW_MS));
+    Arc::make_mut(facts.census.as_mut().unwrap()).queues[0].oldest_due_age_ms = Some(9 * MINUTE_MS);
+    for (second, items) in [(0, 0), (60, 0), (74, 0), (75, 1)] {
+        let seen = compose(&facts, &Viewpoint::default());
+        let census = Arc::make_mut(facts.census.as_mut().unwrap());
+        census.counted_ms = NOW_MS + 1_000 * second;
+        let backlogs = stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, census);
+        census.backlogs = Some(backlogs);
+        facts.paused.clear();
+        assert_eq!(messages(&facts).len(), items, "second {second}");
+    }
+}
+
+#[test]
+fn a_key_whose_front_changes_is_not_blocked() {
+    let mut blockers = Vec::new();
+    for (counted_ms, front, items) in [(0, 1, 0), (30_000, 2, 0), (49_999, 2, 0), (50_000, 2, 1)] {
+        let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, String::new());
+        let attention = vec![Attention { job: Some(JobId::from_bytes([front; 16])), ..item }];
+        let mut findings = Findings { counted_ms, attention, ..Findings::default() };
+        blockers = stuck::confirm_blockers(&mut findings, &blockers);
+        assert_eq!(findings.attention.len(), items, "at {counted_ms}");
+    }
+}
+
+#[test]
+fn the_census_of_an_older_node_hides_no_stuck_work() {
+    let own = Census::new(Findings::default(), Duration::ZERO, &[]);
+    let older = Census { backlogs: None, ..own.clone() };
+    assert!(own.replaces(&older, NOW_MS) && !older.replaces(&own, NOW_MS));
 }

@@ -24,6 +24,11 @@ impl Attempts {
         self.count(queue, AttemptCounts { succeeded: 1, failed: 0 });
     }
 
+    /// Notes a run that neither succeeded nor failed, such as that of a flow which now sleeps.
+    pub fn moved(&mut self, queue: Option<&QueueName>) {
+        self.count(queue, AttemptCounts::default());
+    }
+
     /// Counts an attempt that failed at the wall-clock time `at_ms`.
     pub fn failed(
         &mut self,

@@ -20,7 +20,9 @@ use crate::survey::JobScope;
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// The period over which rates are averaged.
 pub const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// The most queues that a report names. This and the next four limits keep it below about 20 KiB.
+/// How long a queue counts as moving after a run has ended. With the report's delay, that is under a minute.
+pub const MOVING_WINDOW: Duration = Duration::from_secs(45);
+/// The most queues that a report names. This and the next four limits keep it below about 25 KiB.
 pub const REPORT_QUEUES_MAX: usize = 64;
 /// The most quarantines that a report names.
 pub const REPORT_QUARANTINES_MAX: usize = 16;
@@ -49,6 +51,9 @@ pub struct NodeReport {
     pub total: AttemptCounts,
     /// The attempts of the busiest queues, by name.
     pub queues: Vec<(QueueName, AttemptCounts)>,
+    /// The queues in which a run has ended within [`MOVING_WINDOW`], with any outcome. It is `None` if there
+    /// are too many, and in the reports of older versions.
+    pub moving: Option<Vec<QueueName>>,
     /// The jobs that the node leaves to its peers.
     pub quarantined: Vec<JobScope>,
     /// The jobs that the node's claims skip, and why.

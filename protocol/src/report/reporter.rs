@@ -1,11 +1,11 @@
 //! Sums a node's attempts over the last minute, and decides when its report is written.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{
-    AttemptCounts, Attempts, LastError, NodeReport, RATE_WINDOW, REPORT_EVERY,
+    AttemptCounts, Attempts, LastError, MOVING_WINDOW, NodeReport, RATE_WINDOW, REPORT_EVERY,
     REPORT_EXCLUSIONS_MAX, REPORT_QUARANTINES_MAX, REPORT_QUEUES_MAX, REPORT_UNLINKED_MAX,
 };
 use crate::id::{Generation, NodeId, QueueName};
@@ -105,6 +105,7 @@ impl Reporter {
             window_ms: if has_rates { micros(window) / 1_000 } else { 0 },
             total,
             queues: self.busiest_queues(),
+            moving: self.moving_queues(now),
             quarantined,
             exclusions,
             last_error: self.last_error.clone(),
@@ -131,12 +132,23 @@ impl Reporter {
         if is_young { FIRST_REPORTS_EVERY } else { REPORT_EVERY }
     }
 
+    fn moving_queues(&self, now: Instant) -> Option<Vec<QueueName>> {
+        let recent = self.periods.iter().filter(|it| now.saturating_since(it.0) <= MOVING_WINDOW);
+        let queues: BTreeSet<_> = recent.flat_map(|it| it.1.queues.keys()).collect();
+        (queues.len() <= REPORT_QUEUES_MAX).then(|| {
+            queues
+                .into_iter()
+                .map(|it| it.clone().unwrap_or_else(QueueName::default_queue))
+                .collect()
+        })
+    }
+
     fn busiest_queues(&self) -> Vec<(QueueName, AttemptCounts)> {
         let mut sums = BTreeMap::<&str, AttemptCounts>::new();
         for (queue, counts) in self.periods.iter().flat_map(|(_, attempts)| &attempts.queues) {
             sums.entry(queue_name(queue.as_ref())).or_default().add(*counts);
         }
-        let mut sums: Vec<_> = sums.into_iter().collect();
+        let mut sums: Vec<_> = sums.into_iter().filter(|(_, counts)| counts.sum() > 0).collect();
         sums.sort_by_key(|(_, counts)| Reverse(counts.sum()));
         sums.truncate(REPORT_QUEUES_MAX);
         sums.sort_by_key(|(queue, _)| *queue);
@@ -192,6 +204,18 @@ mod tests {
     #[test]
     fn an_idle_node_writes_one_report() {
         assert_eq!(Node::new().run(0, 3_600), [(0, 0, 0)]);
+    }
+
+    #[test]
+    fn a_queue_whose_flows_only_sleep_moves_without_rates() {
+        let (mut node, mut observed) = (Node::new(), Observed::default());
+        observed.attempts.moved(None);
+        let report = node.observe(observed).unwrap();
+        assert_eq!(
+            (report.moving, report.queues),
+            (Some(vec![QueueName::default_queue()]), vec![])
+        );
+        assert_eq!(node.run(0, 3_600), [(50, 0, 0)]);
     }
 
     #[test]

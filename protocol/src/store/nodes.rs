@@ -131,6 +131,10 @@ pub struct NodeStatus {
     #[doc(hidden)]
     #[serde(skip)]
     pub exclusions: Vec<Exclusion>,
+    /// The queues in which a run has recently ended, if the node has reported them all.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub moving: Option<Vec<QueueName>>,
 }
 
 impl NodeStatus {
@@ -255,6 +259,7 @@ impl NodeRow<'_> {
             last_error_ms,
             reported_ms,
             queues: queues.collect(),
+            moving: report.moving,
             links: report.links,
             unlinked: report.unlinked,
             lease_term: (report.lease_term_ms > 0).then_some(term),

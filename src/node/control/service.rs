@@ -151,11 +151,11 @@ impl Service {
             JobState::ALL.into_iter().map(row).collect::<BTreeMap<_, _>>()
         });
         let (overview, unserved, halted) = tokio::join!(
-            timeout(COUNT_LIMIT, mesh.overview()),
+            timeout(COUNT_LIMIT, mesh.overviews().peek()),
             timeout(COUNT_LIMIT, mesh.unserved()),
             timeout(COUNT_LIMIT, mesh.admin().halted())
         );
-        let overview = overview.ok().filter(|it| it.counted_ms.is_some());
+        let overview = overview.ok().flatten();
         let problem = |it: &crate::Attention| Problem {
             kind: it.kind.name().into(),
             severity: it.severity,

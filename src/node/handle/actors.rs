@@ -165,6 +165,8 @@ impl Mesh {
     /// Forgets the crashes and failures of a singleton, which ends its halt or backoff. Returns `false` if it
     /// had none or is unknown. A singleton that is running is not interrupted.
     ///
+    /// If the singleton only lacks a node, this dismisses the warning about that and returns `true`.
+    ///
     /// # Errors
     /// Returns [`StoreError`] if a store request fails. It is safe to call again.
     pub async fn resume_singleton(&self, name: &str) -> Result<bool, StoreError> {

@@ -38,6 +38,12 @@ impl Overviews {
         self.current(Watcher::Viewer).await
     }
 
+    /// Returns an overview of the latest census, which can be a minute old. It causes no count, so a health
+    /// check can call it all the time.
+    pub async fn peek(&self) -> Option<Overview> {
+        refresh::peek(&self.0).await
+    }
+
     /// Prepares a scrape: waits like [`get`](Self::get), so that [`latest`](Self::latest) is current.
     pub async fn prepare_scrape(&self) {
         self.current(Watcher::Scraper).await;

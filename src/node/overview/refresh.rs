@@ -11,9 +11,10 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::census::take_census;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::overview::actors::add_absent;
-use meshwork_protocol::overview::census::{Census, claim};
+use meshwork_protocol::overview::census::{ABANDONED_MS, Census, claim};
 use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose, onsets};
 use meshwork_protocol::overview::count::Budget;
+use meshwork_protocol::overview::{Overview, stalls, stuck};
 use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::census::{CensusRow, ClaimCensus, ReadCensus, WriteCensus};
 use meshwork_protocol::store::nodes::{CheckWrites, ListCrashed, ListNodes};
@@ -51,6 +52,15 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
     if thread.is_err() {
         shared.thread_failed();
     }
+}
+
+/// Makes an overview of the latest census, unless there is no recent one. This only reads.
+pub(super) async fn peek(shared: &Shared) -> Option<Overview> {
+    let mut reader = Refresher::default();
+    reader.facts.census.clone_from(&shared.kept().census);
+    let now_ms = reader.read(&shared.store, Duration::ZERO).await?.now_ms;
+    let expired_for_ms = now_ms.saturating_sub(reader.facts.census.as_ref()?.expires_ms);
+    (expired_for_ms < ABANDONED_MS).then(|| compose(&reader.facts, &(shared.view)()))
 }
 
 /// A census and the result of sharing it, or `None` if another node won the claim.
@@ -137,9 +147,9 @@ impl Refresher {
         if let Some(mut census) = census
             && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
         {
-            // An older node does not hand the onsets on.
-            if let (None, Some(held)) = (&census.due, &self.facts.census) {
-                census.onsets.clone_from(&held.onsets);
+            // An older node's figures serve only until this node has counted.
+            if census.backlogs.is_none() {
+                census.expires_ms = census.counted_ms;
             }
             self.facts.census = Some(census.into());
             self.count_error = None;
@@ -217,12 +227,17 @@ async fn count(
     let mut findings =
         take_census(&store, Budget::default(), &facts.paused, &previous.labels).await?;
     add_absent(&mut findings, &previous.absent);
+    let blockers = stuck::confirm_blockers(&mut findings, &previous.blockers);
     #[cfg(feature = "periodic")]
     let findings = with_schedules(&store, findings).await?;
     let mut census = Census::new(findings, began.elapsed(), &previous.labels);
+    (census.blockers, census.backlogs) = (blockers, previous.backlogs.clone());
     facts.census = Some(Census { onsets: previous.onsets.clone(), ..census.clone() }.into());
     facts.error = None;
-    census.onsets = onsets(&compose(&facts, &view));
+    let seen = compose(&facts, &view);
+    census.onsets = onsets(&seen);
+    census.backlogs =
+        Some(stalls::backlogs(&seen.queues, &seen.attention, census.counted_ms, &previous));
     let record = serde_json::to_string(&census).expect("a census has only JSON types");
     let shared = store.call(WriteCensus { version: fastrand::i64(1..), record }).await;
     Ok(Some((census, shared)))

@@ -133,7 +133,7 @@ impl Recorder {
 
     /// Counts interrupted attempts under their handlers and queues, which only the store knows.
     ///
-    /// The caller holds the writer's lock. After an error or a cancellation, the jobs wait for the next call.
+    /// The caller holds the writer's lock. After an outage or a cancellation, the jobs wait for the next call.
     async fn attribute_interrupted(&self) {
         loop {
             let jobs: Vec<_> =
@@ -141,7 +141,10 @@ impl Recorder {
             if jobs.is_empty() {
                 return;
             }
-            let Ok(found) = self.store.call(Describe::Jobs(jobs.clone())).await else { return };
+            let found = match self.store.call(Describe::Jobs(jobs.clone())).await {
+                Err(error) if error.is_retryable() => return,
+                found => found.unwrap_or_default(),
+            };
             self.metrics.interrupted().drain(..jobs.len());
             for job in jobs.iter().filter_map(|id| found.iter().find(|it| it.id == *id)) {
                 self.metrics

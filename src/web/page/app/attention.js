@@ -1,6 +1,6 @@
 // The list of problems at the top of the overview, each with a link and, where one exists, the remedy.
 
-import { drainNode, resumeQueue, resumeSingleton, triggerSchedule } from "./controls.js";
+import { dismissSingleton, drainNode, resumeQueue, resumeSingleton, triggerSchedule } from "./controls.js";
 import { editLimit } from "./limit-form.js";
 import { since } from "./parts.js";
 import { h } from "./preact.js";
@@ -39,7 +39,7 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, o
     case "failing_singleton":
       return [link("Show singleton", "singletons", { singleton: actor }), actor && resumeSingleton(actor)];
     case "absent_singleton":
-      return [link("Show singleton", "singletons", { singleton: actor })];
+      return [link("Show singleton", "singletons", { singleton: actor }), actor && dismissSingleton(actor)];
     case "stuck_job":
       return [example, link("Show all retrying", "jobs", { status: "retrying", queue, handler }), actor && link("Show actors", "actors", { name: actor })];
     case "blocked_key":

@@ -63,6 +63,12 @@ export function resumeSingleton(name) {
   return button({ verb: "Resume", kind: "singleton", name, action: "resume", effect });
 }
 
+/** @param {string} name */
+export function dismissSingleton(name) {
+  const effect = "It is not reported as absent until it has run again. Do this if you have removed it from your code.";
+  return button({ verb: "Dismiss", kind: "singleton", name, action: "resume", effect });
+}
+
 /**
  * @param {string} name
  * @param {string | null | undefined} servedBy The node that serves this page.

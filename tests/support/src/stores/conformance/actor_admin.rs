@@ -289,6 +289,7 @@ pub(super) async fn a_halted_or_failing_singleton_needs_attention_until_it_is_re
         assert_eq!(t.admin().resume_singleton(name).await, Ok(had_any), "{name}");
     }
     assert_eq!(census(&t).await.attention, []);
+    assert!(census(&t).await.absent.contains_key("x"), "it still needs a node");
     let (state, _) = ask(&t.store, ReadTurn::state(Holder::key("y"))).await.unwrap();
     assert_eq!(
         Holder::decode(&state),

@@ -26,6 +26,7 @@ fn report() -> NodeReport {
             JobScope::new(handler("digest"), "acme".parse().ok()),
         ],
         exclusions: vec![(Excluded::Queue(None), Obstacle::QueueCap)],
+        moving: None,
         links: Some(1),
         unlinked: vec!["b".parse().unwrap()],
         last_error: Some(LastError { at_ms: 7, text: "mail: meshwork.jobs \0 é'".into() }),
