@@ -13,11 +13,11 @@ use super::operation::{Operation, Precedence, Reply};
 pub(super) const RESERVED_FOR: &str = "
     SELECT n.id FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN nodes n ON n.seq = s.affinity
     WHERE s.seq = ?1 AND s.affinity <> ?2 AND j.key IS NOT NULL";
-const OLDEST: &str = "
+const OLDEST: &str = sql!("
     SELECT s.seq, h.name, j.key, h.queue
     FROM job_states s INDEXED BY due_of CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.state = 1 AND s.handler = ?1 AND s.affinity = ?2 AND s.priority = ?3 AND s.tenant = ?4
-    ORDER BY s.due_ms, s.seq LIMIT ?5";
+    WHERE s.state = " QUEUED " AND s.handler = ?1 AND s.affinity = ?2 AND s.priority = ?3 AND s.tenant = ?4
+    ORDER BY s.due_ms, s.seq LIMIT ?5");
 
 impl Operation for Route {
     const PRECEDENCE: Precedence = Precedence::Write;

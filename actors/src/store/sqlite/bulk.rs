@@ -18,8 +18,8 @@ use super::reads::state;
 
 /// If `?4` is not null, only jobs that are halted beyond that horizon are found.
 const EARLY: &str = sql!("
-    SELECT seq, priority, state = 0 AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (0, 5)
+    SELECT seq, priority, state = " SCHEDULED " AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" SCHEDULED ", " FAILED ")
         AND (due_by = 0 AND due_ms > ?2 OR due_by = 1 AND due_ms > ?3)
         AND (?4 IS NULL OR state = " FAILED " AND due_ms > ?3 + ?4)");
 const RUN_NOW: &str = "UPDATE job_states SET due_by = 1, due_ms = ?2 WHERE seq = ?1";
@@ -28,14 +28,14 @@ const SLEEPS: &str =
 const WAKE: &str = "
     UPDATE meshwork_steps SET wake_ms = ?2, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
     WHERE job = ?1 AND awaits IS NULL AND wake_ms - ?2 BETWEEN 1 AND ?3";
-const UNSTARTED: &str = "
-    SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (0, 1, 2, 5)";
+const UNSTARTED: &str = sql!("
+    SELECT 1 FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ", " FAILED ")");
 /// A job's seq and state, and whether an unfinished job waits or has waited for it.
-const FINISHED: &str = "
+const FINISHED: &str = sql!("
     SELECT s.seq, s.state, EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
-        WHERE p.awaited = s.seq AND w.state IN (0, 1, 2, 3, 5)
-    ) FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
+        WHERE p.awaited = s.seq AND w.state IN " UNFINISHED "
+    ) FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1");
 
 impl Operation for RunNow {
     const PRECEDENCE: Precedence = Precedence::Write;

@@ -36,8 +36,8 @@ macro_rules! later {
         concat!(
             "SELECT seq, handler, state, due_by, due_ms, tenant, ",
             $key,
-            " AS limit_key FROM job_states INDEXED BY later
-            WHERE state IN (0, 5) AND handler = ?1 AND ",
+            sql!(" AS limit_key FROM job_states INDEXED BY later
+            WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND "),
             $where
         )
     };
@@ -47,8 +47,8 @@ macro_rules! later {
 macro_rules! dead {
     ($is_message:literal) => {
         concat!(
-            "SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key, finished_ms
-            FROM job_states INDEXED BY ended WHERE state = 6 AND finished_ms IS NOT NULL AND is_message = ",
+            sql!("SELECT seq, handler, state, 1 AS due_by, 0 AS due_ms, NULL AS tenant, NULL AS limit_key, finished_ms
+            FROM job_states INDEXED BY ended WHERE state = " DEAD " AND finished_ms IS NOT NULL AND is_message = "),
             $is_message
         )
     };
@@ -56,8 +56,8 @@ macro_rules! dead {
 
 /// Reads only the index.
 const QUEUED: &str = tallies!(
-    "SELECT seq, handler, 1 AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key
-    FROM job_states INDEXED BY due WHERE job_states.state = 1 AND handler = ?1"
+    sql!("SELECT seq, handler, " QUEUED " AS state, 1 AS due_by, due_ms, tenant, NULL AS limit_key
+    FROM job_states INDEXED BY due WHERE job_states.state = " QUEUED " AND handler = ?1")
 );
 const OVERDUE: &str = tallies!(
     later!("NULL", "due_by = 1 AND due_ms <= ?5 UNION ALL "),
@@ -70,30 +70,28 @@ const LATER: &str = tallies!(
     later!("NULL", "due_by = 0 AND due_ms > ?4 UNION ALL "),
     later!("NULL", "due_by >= 2")
 );
-const HELD: &str = tallies!(
-    "SELECT seq, handler, state, due_by, due_ms, tenant, limit_key
-    FROM job_states INDEXED BY held WHERE state IN (2, 3)"
-);
+const HELD: &str = tallies!(sql!("SELECT seq, handler, state, due_by, due_ms, tenant, limit_key
+    FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")"));
 const DEAD: &str = tallies!(dead!(0), " UNION ALL ", dead!(1), " ORDER BY finished_ms DESC");
 
-const ONE: &str = "
+const ONE: &str = sql!("
     SELECT s.handler, s.state, s.due_by, s.tenant, s.limit_key, 1, s.due_ms, s.seq, s.seq, h.name, h.queue
     FROM job_states s CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.seq = ?1 AND s.state <> 4 AND s.state <> 7";
+    WHERE s.seq = ?1 AND s.state <> " SUCCEEDED " AND s.state <> " CANCELLED);
 
-const NEXT_PRIORITY: &str = "
+const NEXT_PRIORITY: &str = sql!("
     SELECT priority FROM job_states INDEXED BY due
-    WHERE state = 1 AND handler = ?1 AND priority > ?2 ORDER BY priority LIMIT 1";
+    WHERE state = " QUEUED " AND handler = ?1 AND priority > ?2 ORDER BY priority LIMIT 1");
 
-const NEXT_TENANT: &str = "
+const NEXT_TENANT: &str = sql!("
     SELECT tenant, seq FROM job_states INDEXED BY due
-    WHERE state = 1 AND handler = ?1 AND priority = ?2 AND tenant > ?3 ORDER BY tenant, due_ms LIMIT 1";
+    WHERE state = " QUEUED " AND handler = ?1 AND priority = ?2 AND tenant > ?3 ORDER BY tenant, due_ms LIMIT 1");
 
-const LANES: &str = "
+const LANES: &str = sql!("
     SELECT h.seq, h.name, h.queue,
-        EXISTS (SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq),
-        EXISTS (SELECT 1 FROM job_states s INDEXED BY later WHERE s.state IN (0, 5) AND s.handler = h.seq)
-    FROM handlers h WHERE h.seq > ?1 ORDER BY h.seq LIMIT ?2";
+        EXISTS (SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = " QUEUED " AND s.handler = h.seq),
+        EXISTS (SELECT 1 FROM job_states s INDEXED BY later WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.seq)
+    FROM handlers h WHERE h.seq > ?1 ORDER BY h.seq LIMIT ?2");
 
 const BOUNDS: &str = "
     SELECT (SELECT min(seq) FROM job_states), (SELECT max(seq) FROM job_states),

@@ -22,26 +22,25 @@ use super::whole::{BY_SEQ, claimed_job};
 // each, merges these, and reads and changes each row by its key, in one transaction that nobody else
 // writes beside. `UPDATE .. WHERE seq IN (SELECT ..) RETURNING` fills two ephemeral tables: it was
 // measured at 2.7 times the cost for a claim of one job, and is no cheaper at 256.
-pub(super) const HANDLERS_LATER: &str = "
+pub(super) const HANDLERS_LATER: &str = sql!("
     SELECT h.handler FROM handler_sets h WHERE h.digest = ?1 AND (EXISTS (
         SELECT 1 FROM job_states s INDEXED BY later
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 0 AND s.due_ms <= ?2
+        WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.handler AND s.due_by = 0 AND s.due_ms <= ?2
     ) OR EXISTS (
         SELECT 1 FROM job_states s INDEXED BY later
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 1 AND s.due_ms <= ?3
-    ))";
-pub(super) const PROMOTE: &str = "
-    UPDATE job_states SET state = 1, due_by = 1, due_ms = max(due_ms + ?5, 0),
-        error = iif(state = 0, NULL, error) WHERE seq IN (
+        WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.handler AND s.due_by = 1 AND s.due_ms <= ?3
+    ))");
+pub(super) const PROMOTE: &str = sql!("
+    UPDATE job_states SET state = " QUEUED ", due_by = 1, due_ms = max(due_ms + ?5, 0),
+        error = iif(state = " SCHEDULED ", NULL, error) WHERE seq IN (
         SELECT seq FROM job_states INDEXED BY later
-        WHERE state IN (0, 5) AND handler = ?1 AND due_by = ?2 AND due_ms <= ?3
+        WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND due_by = ?2 AND due_ms <= ?3
         ORDER BY due_ms, seq LIMIT ?4
-    )";
-pub(super) const CLAIM: &str =
-    "UPDATE job_states SET state = 2, owner = ?2, token = token + 1 WHERE seq = ?1 AND state = 1";
-pub(super) const CLAIM_STARTED: &str = "
-    UPDATE job_states SET state = 3, owner = ?2, token = token + 1, attempts = attempts + 1, started = ?3, started_ms = ?4
-    WHERE seq = ?1 AND state = 1";
+    )");
+pub(super) const CLAIM: &str = sql!("UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1 WHERE seq = ?1 AND state = " QUEUED);
+pub(super) const CLAIM_STARTED: &str = sql!("
+    UPDATE job_states SET state = " RUNNING ", owner = ?2, token = token + 1, attempts = attempts + 1, started = ?3, started_ms = ?4
+    WHERE seq = ?1 AND state = " QUEUED);
 
 impl Operation for ClaimDue {
     const PRECEDENCE: Precedence = Precedence::Write;

@@ -17,63 +17,63 @@ use super::database::Tx;
 use super::operation::{Operation, Precedence, Reply};
 use super::reads::state;
 
-const ANY: &str = "
-    SELECT 1 FROM job_states INDEXED BY meshwork_bursts WHERE burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
+const ANY: &str = sql!("
+    SELECT 1 FROM job_states INDEXED BY meshwork_bursts WHERE burst IS NOT NULL AND state IN " UNFINISHED);
 const MARK: &str = "UPDATE job_states SET debounce_key = ?2, debounce_max_ms = ?3 WHERE seq = ?1";
 const KEY: &str = "
     SELECT debounce_key, replaced_by IS NOT NULL, state FROM job_states
     WHERE seq = ?1 AND debounce_key IS NOT NULL";
-const LEADERS: &str = "
+const LEADERS: &str = sql!("
     SELECT seq, burst, state, attempts > 0 OR error IS NOT NULL, deadline_ms, due_by = 3
     FROM job_states INDEXED BY meshwork_bursts
-    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 1 AND burst IS NOT NULL AND state IN (0, 1, 2, 3, 5)";
+    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 1 AND burst IS NOT NULL AND state IN " UNFINISHED);
 /// A new burst has no number in `?2`.
-const LEAD: &str = "
-    UPDATE job_states SET state = 0, due_by = 3, replaced_by = NULL, burst = coalesce(?2, random()),
+const LEAD: &str = sql!("
+    UPDATE job_states SET state = " SCHEDULED ", due_by = 3, replaced_by = NULL, burst = coalesce(?2, random()),
         deadline_ms = ?3, due_ms = min(due_ms, coalesce(?3, due_ms))
-    WHERE seq = ?1";
-const REPLACE: &str = "
-    UPDATE job_states SET state = 0, due_by = 3, owner = NULL, error = NULL, burst = ?3,
+    WHERE seq = ?1");
+const REPLACE: &str = sql!("
+    UPDATE job_states SET state = " SCHEDULED ", due_by = 3, owner = NULL, error = NULL, burst = ?3,
         replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
-    WHERE seq = ?1";
-const MOVE: &str = "
+    WHERE seq = ?1");
+const MOVE: &str = sql!("
     UPDATE job_states INDEXED BY meshwork_bursts SET burst = ?3
-    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN (0, 1, 2, 3, 5)";
+    WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?2 AND state IN " UNFINISHED);
 /// The burst of a leader and the size of its result, if any replaced job still lacks that outcome.
-const UNSHARED: &str = "
+const UNSHARED: &str = sql!("
     SELECT l.burst, coalesce(length(CAST(l.result AS BLOB)), 0) FROM job_states l WHERE l.seq = ?1 AND EXISTS (
         SELECT 1 FROM job_states INDEXED BY meshwork_bursts
         WHERE debounce_key = l.debounce_key AND (replaced_by IS NULL) = 0 AND burst = l.burst
-            AND state IN (0, 1, 2, 3, 5)
-    )";
-const SHARE: &str = "
+            AND state IN " UNFINISHED "
+    )");
+const SHARE: &str = sql!("
     UPDATE job_states SET burst = NULL,
         (state, cause, result, error, finished_ms, attempts, replaced_by) = (
             SELECT l.state, l.cause, l.result, l.error, l.finished_ms,
-                iif(l.state = 6, l.attempts, job_states.attempts), j.id
+                iif(l.state = " DEAD ", l.attempts, job_states.attempts), j.id
             FROM job_states l CROSS JOIN jobs j ON j.seq = l.seq WHERE l.seq = ?2
         )
     WHERE seq IN (
         SELECT seq FROM job_states INDEXED BY meshwork_bursts
-        WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?3 AND state IN (0, 1, 2, 3, 5) LIMIT ?4
-    ) RETURNING seq";
+        WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 0 AND burst = ?3 AND state IN " UNFINISHED " LIMIT ?4
+    ) RETURNING seq");
 const END: &str = "
     SELECT s.state, s.finished_ms FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq
     WHERE j.id = ?1 AND s.debounce_key IS NOT NULL";
 pub(super) const FINISHED_WITH: &str = "
     SELECT j.id, s.replaced_by FROM job_states s INDEXED BY ended CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.state = ?1 AND s.is_message = 0 AND s.finished_ms = ?2 AND s.replaced_by IS NOT NULL";
-pub(super) const WAITING_FOR: &str = "
+pub(super) const WAITING_FOR: &str = sql!("
     SELECT j.id FROM jobs b CROSS JOIN job_states l ON l.seq = b.seq
     CROSS JOIN job_states s INDEXED BY meshwork_bursts CROSS JOIN jobs j ON j.seq = s.seq
     WHERE b.id = ?1 AND l.replaced_by IS NULL AND s.debounce_key = l.debounce_key
-        AND (s.replaced_by IS NULL) = 0 AND s.burst = l.burst AND s.state IN (0, 1, 2, 3, 5)";
+        AND (s.replaced_by IS NULL) = 0 AND s.burst = l.burst AND s.state IN " UNFINISHED);
 const SHARE_LATER: &str = "INSERT OR IGNORE INTO untold VALUES (?1)";
 const SHARING: &str =
     "SELECT u.seq FROM untold u CROSS JOIN job_states s ON s.seq = u.seq WHERE s.burst IS NOT NULL";
-const REPLACE_DEAD: &str = "
+const REPLACE_DEAD: &str = sql!("
     UPDATE job_states INDEXED BY meshwork_dead_leaders SET replaced_by = (SELECT id FROM jobs WHERE seq = ?2)
-    WHERE debounce_key = ?1 AND burst IS NOT NULL AND state = 6 AND replaced_by IS NULL AND seq < ?2";
+    WHERE debounce_key = ?1 AND burst IS NOT NULL AND state = " DEAD " AND replaced_by IS NULL AND seq < ?2");
 const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
 
 /// A burst, by its leader.

@@ -23,15 +23,15 @@ macro_rules! due {
             concat!(
                 "SELECT ",
                 $select,
-                " FROM job_states INDEXED BY due_of
-                 WHERE state = 1 AND handler = ?1 AND affinity = ?2 AND ",
+                sql!(" FROM job_states INDEXED BY due_of
+                 WHERE state = " QUEUED " AND handler = ?1 AND affinity = ?2 AND "),
                 $where
             ),
             concat!(
                 "SELECT ",
                 $select,
-                " FROM job_states INDEXED BY due
-                 WHERE state = 1 AND handler = ?1 AND ?2 IS NOT NULL AND ",
+                sql!(" FROM job_states INDEXED BY due
+                 WHERE state = " QUEUED " AND handler = ?1 AND ?2 IS NOT NULL AND "),
                 $where
             ),
         )
@@ -41,9 +41,9 @@ macro_rules! due {
 /// By affinity: own, then any.
 type ByAffinity = (&'static str, &'static str);
 
-pub(super) const NEXT_HANDLER: &str = "
+pub(super) const NEXT_HANDLER: &str = sql!("
     SELECT handler, priority FROM job_states INDEXED BY due
-    WHERE state = 1 AND handler >= ?1 ORDER BY handler, priority DESC LIMIT 1";
+    WHERE state = " QUEUED " AND handler >= ?1 ORDER BY handler, priority DESC LIMIT 1");
 pub(super) const LEVEL: ByAffinity =
     due!("priority", "priority < ?3 ORDER BY priority DESC LIMIT 1");
 pub(super) const LOWEST: ByAffinity = due!("priority", "priority > ?3 ORDER BY priority LIMIT 1");
@@ -227,7 +227,7 @@ pub(super) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite:
     let error = format!("its row cannot be read: {e}");
     tx.connection
         .prepare_cached(
-            "UPDATE job_states SET state = 6, error = ?2, finished_ms = ?3 WHERE seq = ?1",
+            sql!("UPDATE job_states SET state = " DEAD ", error = ?2, finished_ms = ?3 WHERE seq = ?1"),
         )?
         .execute((seq, error, number(tx.now.unix_ms)))?;
     rows_may_have_ended(tx, [seq])

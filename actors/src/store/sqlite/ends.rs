@@ -27,9 +27,9 @@ pub(super) const IS_BEHIND: &str = "
     SELECT 1 FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL";
 /// The greatest `due_by` says whether any job waits for others.
-pub(super) const ANY_BEHIND: &str = "
+pub(super) const ANY_BEHIND: &str = sql!("
     SELECT due_by FROM job_states INDEXED BY behind
-    WHERE state = 0 AND due_by >= 2 ORDER BY due_by DESC LIMIT 1";
+    WHERE state = " SCHEDULED " AND due_by >= 2 ORDER BY due_by DESC LIMIT 1");
 
 /// Of the key of another job: the one that is in front, else the first that is left, which is so from now on.
 macro_rules! follow {
@@ -57,14 +57,14 @@ pub(super) const STEP_BACK: &str = "
     )";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 
-pub(super) const EXPIRED: &str = "
+pub(super) const EXPIRED: &str = sql!("
     SELECT seq FROM job_states INDEXED BY expiring
-    WHERE started = 0 AND state IN (0, 1, 2) AND expires_by = ?1 AND expires_ms <= ?2
-    ORDER BY expires_ms, seq LIMIT ?3";
+    WHERE started = 0 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_by = ?1 AND expires_ms <= ?2
+    ORDER BY expires_ms, seq LIMIT ?3");
 
-const EXPIRE: &str = "
-    UPDATE job_states SET state = 7, cause = 2, owner = NULL, finished_ms = ?2
-    WHERE seq = ?1 AND state IN (0, 1, 2) AND expires_ms <= iif(expires_by = 0, ?2, ?3)";
+const EXPIRE: &str = sql!("
+    UPDATE job_states SET state = " CANCELLED ", cause = " EXPIRED ", owner = NULL, finished_ms = ?2
+    WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_ms <= iif(expires_by = 0, ?2, ?3)");
 const UNTOLD: &str = "SELECT seq FROM untold LIMIT ?1";
 
 /// Whether a job that is inserted now has another of its serial key ahead of it.

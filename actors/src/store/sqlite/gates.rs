@@ -27,14 +27,14 @@ use super::whole::{BY_SEQ, claimed_job};
 /// The `due_by` of a parked job. The statements spell it out.
 pub(super) const PARKED: i8 = -7;
 
-pub(super) const HELD_NAMES: &str = "
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = 3, s.seq
+pub(super) const HELD_NAMES: &str = sql!("
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " RUNNING ", s.seq
     FROM job_states s INDEXED BY held CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE s.state IN (2, 3)";
-pub(super) const NAMES: &str = "
-    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = 1, s.due_by = -7 AND s.state IN (0, 5), s.due_ms
+    WHERE s.state IN (" CLAIMED ", " RUNNING ")");
+pub(super) const NAMES: &str = sql!("
+    SELECT s.limit_key, s.tenant, h.queue, h.name, s.state = " QUEUED ", s.due_by = -7 AND s.state IN (" SCHEDULED ", " FAILED "), s.due_ms
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE j.id = ?1";
+    WHERE j.id = ?1");
 const BUCKET: &str =
     "SELECT full_at_us, interval_us FROM limit_buckets WHERE scope = ?1 AND name = ?2";
 const SET_BUCKET: &str = "INSERT OR REPLACE INTO limit_buckets VALUES (?1, ?2, ?3, ?4)";
@@ -56,15 +56,16 @@ const REMOVE_WAKE: &str = "DELETE FROM limit_wakes WHERE limit_key = ?1 AND hand
 const LANES_OF_KEY: &str = "SELECT handler FROM limit_wakes WHERE limit_key = ?1";
 const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1 AND at_ms <> ?2";
 /// A job with an error is parked as failed, because the text of a scheduled job is the reason of a snooze.
-const PARK: &str =
-    "UPDATE job_states SET state = iif(error IS NULL, 0, 5), due_by = -7 WHERE seq = ?1";
-pub(super) const PARKED_JOBS: &str = "
+const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7 WHERE seq = ?1");
+pub(super) const PARKED_JOBS: &str = sql!("
     SELECT priority, due_ms, seq FROM job_states INDEXED BY parked
-    WHERE due_by = -7 AND state IN (0, 5) AND handler = ?1 AND limit_key = ?2
-    ORDER BY priority DESC, due_ms, seq LIMIT ?3";
-const UNPARK: &str = "UPDATE job_states SET state = 1, due_by = 1, affinity = ?2 WHERE seq = ?1";
-const TAKE: &str = "UPDATE job_states SET state = 2, owner = ?2, token = token + 1 WHERE seq = ?1";
-const START: &str = "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1";
+    WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") AND handler = ?1 AND limit_key = ?2
+    ORDER BY priority DESC, due_ms, seq LIMIT ?3");
+const UNPARK: &str =
+    sql!("UPDATE job_states SET state = " QUEUED ", due_by = 1, affinity = ?2 WHERE seq = ?1");
+const TAKE: &str =
+    sql!("UPDATE job_states SET state = " CLAIMED ", owner = ?2, token = token + 1 WHERE seq = ?1");
+const START: &str = sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?2, started_ms = ?3 WHERE seq = ?1");
 const LANE: &str = "SELECT name, queue FROM handlers WHERE seq = ?1";
 
 /// Reads the first four columns of [`HELD_NAMES`] or [`NAMES`].

@@ -35,9 +35,9 @@ const STEP_BYTES: usize = 128 << 10;
 const ROW_BYTES_MIN: usize = 128;
 
 const FIRST: &str = "SELECT seq, job, inserted_ms FROM meshwork_inbox ORDER BY seq LIMIT 1";
-const BURY: &str = "
-    UPDATE job_states SET state = 6, error = ?2, finished_ms = ?3
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+const BURY: &str = sql!("
+    UPDATE job_states SET state = " DEAD ", error = ?2, finished_ms = ?3
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 
 /// Admits the oldest rows. The reply is the number of the oldest row that is left.
 #[derive(Debug)]

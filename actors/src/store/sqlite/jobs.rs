@@ -47,7 +47,7 @@ macro_rules! of_job {
 /// A row that an owner holds unstarted by a claim.
 macro_rules! unstarted {
     () => {
-        concat!(of_job!(), " AND state = 2 AND token = ?2 AND owner = ?3")
+        concat!(of_job!(), sql!(" AND state = " CLAIMED " AND token = ?2 AND owner = ?3"))
     };
 }
 
@@ -63,39 +63,38 @@ const INSERT_STATE: &str = "
         seq, state, affinity, priority, due_ms, owner, token, handler, due_by, tenant, unique_key,
         expires_ms, expires_by, serial_key, attempts, started, unique_of, limit_key, started_ms, is_message
     ) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)";
-pub(super) const HOLDER: &str = "
+pub(super) const HOLDER: &str = sql!("
     SELECT j.id, s.seq, s.expires_ms IS NOT NULL
     FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
-    WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (0, 1, 2, 3, 5)";
+    WHERE s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN " UNFINISHED);
 pub(super) const START: &str = concat!(
-    "UPDATE job_states SET state = 3, attempts = attempts + 1, started = ?4, started_ms = ?5",
+    sql!("UPDATE job_states SET state = " RUNNING ", attempts = attempts + 1, started = ?4, started_ms = ?5"),
     unstarted!(),
     " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?5, ?6))"
 );
 /// Where the job was cancelled while it ran, it does not wait again, and ends at the time `?4`.
 macro_rules! waits {
-    ($state:literal) => {
-        concat!(
-            "UPDATE job_states SET state = iif(cancelled, 7, ",
-            $state,
-            "), finished_ms = iif(cancelled, ?4, NULL), owner = NULL, "
-        )
+    ($state:ident) => {
+        sql!("UPDATE job_states SET state = iif(cancelled, " CANCELLED ", " $state
+            "), finished_ms = iif(cancelled, ?4, NULL), owner = NULL, ")
     };
 }
 
 pub(super) const UNSTART: &str = concat!(
-    waits!(1),
+    waits!(QUEUED),
     "token = token + 1, attempts = attempts - 1, started = 0",
     of_job!(),
-    " AND state = 3 AND token = ?2 AND owner = ?3"
+    sql!(" AND state = " RUNNING " AND token = ?2 AND owner = ?3")
 );
 pub(super) const HAND_ON: &str =
     concat!("UPDATE job_states SET owner = ?4, token = token + 1", unstarted!());
-pub(super) const RELEASE: &str =
-    concat!("UPDATE job_states SET state = 1, owner = NULL, token = token + 1", unstarted!());
+pub(super) const RELEASE: &str = concat!(
+    sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
+    unstarted!()
+);
 /// Where its queue is paused.
 pub(super) const HOLD_BACK: &str = concat!(
-    "UPDATE job_states SET state = 1, owner = NULL, token = token + 1",
+    sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
     unstarted!(),
     " AND EXISTS (
         SELECT 1 FROM handlers h CROSS JOIN paused p ON p.queue = h.queue
@@ -103,42 +102,51 @@ pub(super) const HOLD_BACK: &str = concat!(
     )"
 );
 pub(super) const SUCCEED: &str = concat!(
-    "UPDATE job_states SET state = 4, error = NULL, result = ?3, finished_ms = ?4,
-    started_ms = started_ms + ?5, ran_ms = ?6",
+    sql!("UPDATE job_states SET state = " SUCCEEDED ", error = NULL, result = ?3, finished_ms = ?4,
+    started_ms = started_ms + ?5, ran_ms = ?6"),
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
 pub(super) const RETRY: &str = concat!(
-    waits!(5),
+    waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL",
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
-pub(super) const REASSIGN: &str =
-    concat!("UPDATE job_states SET affinity = ?3", of_job!(), " AND state = 3 AND token = ?2");
+pub(super) const REASSIGN: &str = concat!(
+    "UPDATE job_states SET affinity = ?3",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
 pub(super) const GIVE_UP: &str = concat!(
-    waits!(5),
+    waits!(FAILED),
     "error = ?3, due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL, attempts = attempts - 1",
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
 /// A scheduled job keeps the reason for its snooze in `error`.
 pub(super) const SNOOZE: &str = concat!(
-    waits!(0),
+    waits!(SCHEDULED),
     "error = iif(cancelled, error, ?3), due_ms = ?5, due_by = 1, suspect = 0, expires_ms = NULL,
     attempts = attempts - 1",
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
 pub(super) const DEAD_LETTER: &str = concat!(
-    "UPDATE job_states SET state = 6, error = ?3, finished_ms = ?4",
+    sql!("UPDATE job_states SET state = " DEAD ", error = ?3, finished_ms = ?4"),
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
-pub(super) const RUNNING: &str =
-    concat!("SELECT seq FROM job_states", of_job!(), " AND state = 3 AND token = ?2");
-const NOTE_PROGRESS: &str =
-    concat!("UPDATE job_states SET progress = ?3", of_job!(), " AND state = 3 AND token = ?2");
+pub(super) const RUNNING: &str = concat!(
+    "SELECT seq FROM job_states",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
+const NOTE_PROGRESS: &str = concat!(
+    "UPDATE job_states SET progress = ?3",
+    of_job!(),
+    sql!(" AND state = " RUNNING " AND token = ?2")
+);
 const NOTE_ERROR: &str = "
     INSERT OR REPLACE INTO attempt_errors (seq, token, attempt, node, at_ms, error, started_ms, ran_ms, log)
     SELECT seq, token, attempts, owner, ?2, ?3, started_ms + ?4, ?5, ?6 FROM job_states
@@ -148,24 +156,24 @@ const FORGET_ERRORS: &str = "
         SELECT token FROM attempt_errors WHERE seq = ?1 ORDER BY token DESC LIMIT 1 OFFSET ?2
     )";
 const INTERRUPT: &str = concat!(
-    "UPDATE job_states SET state = 6, cause = 1, error = ?3, finished_ms = ?4",
+    sql!("UPDATE job_states SET state = " DEAD ", cause = " INTERRUPTED ", error = ?3, finished_ms = ?4"),
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
 const END_CANCELLED: &str = concat!(
-    "UPDATE job_states SET state = 7, finished_ms = ?3",
+    sql!("UPDATE job_states SET state = " CANCELLED ", finished_ms = ?3"),
     of_job!(),
-    " AND state = 3 AND token = ?2"
+    sql!(" AND state = " RUNNING " AND token = ?2")
 );
 const CANCEL: &str = concat!(
-    "UPDATE job_states SET state = 7, owner = NULL, finished_ms = ?2, error = iif(state = 0, NULL, error)",
+    sql!("UPDATE job_states SET state = " CANCELLED ", owner = NULL, finished_ms = ?2, error = iif(state = " SCHEDULED ", NULL, error)"),
     of_job!(),
-    " AND state IN (0, 1, 2, 5)"
+    sql!(" AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ", " FAILED ")")
 );
 const CANCEL_RUNNING: &str = concat!(
     "UPDATE job_states SET cancelled = 1",
     of_job!(),
-    " AND state = 3 RETURNING (SELECT id FROM nodes WHERE seq = owner)"
+    sql!(" AND state = " RUNNING " RETURNING (SELECT id FROM nodes WHERE seq = owner)")
 );
 
 impl Operation for Insert {

@@ -16,15 +16,15 @@ use super::jobs::note_error;
 use super::operation::{Operation, Precedence, Reply};
 use super::served::record_queues;
 
-pub(super) const HELD: &str = "
+pub(super) const HELD: &str = sql!("
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
         s.attempts >= j.max_attempts, j.at_most_once, s.cancelled, s.is_message, s.suspect
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
-    WHERE s.state IN (2, 3) AND s.owner = ?1 ORDER BY s.seq";
-pub(super) const CANCELLING: &str = "
+    WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
+pub(super) const CANCELLING: &str = sql!("
     SELECT j.id, s.token
     FROM job_states s INDEXED BY cancelling JOIN jobs j ON j.seq = s.seq
-    WHERE s.state = 3 AND s.cancelled = 1 AND s.owner = ?1";
+    WHERE s.state = " RUNNING " AND s.cancelled = 1 AND s.owner = ?1");
 pub(super) const REQUEUE: &str = "
     UPDATE job_states SET
         state = ?2, owner = NULL, token = token + 1, crashes = ?3, error = coalesce(?4, error),

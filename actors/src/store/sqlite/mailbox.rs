@@ -22,10 +22,10 @@ const NEWEST_UNREAD: &str = "
 const BY_ID: &str = "
     SELECT s.seq, j.id, s.finished_ms IS NOT NULL
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
-const BY_KEY: &str = "
+const BY_KEY: &str = sql!("
     SELECT s.seq, j.id, 0 FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.unique_of = (SELECT seq FROM handlers WHERE name = ?1 AND queue = 'default')
-        AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN (0, 1, 2, 3, 5)";
+        AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN " UNFINISHED);
 /// The first and the last time. The null of an unfinished child comes first.
 pub(super) const READY: &str = "
     SELECT (SELECT ready_ms FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND is_read = 0 ORDER BY ready_ms LIMIT 1),
@@ -37,10 +37,10 @@ const PAYLOAD: &str = "SELECT payload FROM meshwork_mail WHERE seq = ?1";
 const REMOVE: &str = "DELETE FROM meshwork_mail WHERE seq = ?1";
 const RUNNING: &str = sql!("SELECT j.id FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.state = " RUNNING);
 const MARK_READ: &str = "UPDATE meshwork_mail SET is_read = 1, payload = NULL WHERE seq = ?1";
-pub(super) const OPEN_WAITS: &str = "
+pub(super) const OPEN_WAITS: &str = sql!("
     SELECT w.awaits, w.wake_ms, s.priority
     FROM job_states s CROSS JOIN meshwork_steps w INDEXED BY meshwork_open_waits ON w.job = s.seq
-    WHERE s.seq = ?1 AND s.state = 0 AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL";
+    WHERE s.seq = ?1 AND s.state = " SCHEDULED " AND s.due_ms > ?2 AND w.token = s.token AND w.awaits IS NOT NULL");
 const ROUSE: &str = "
     UPDATE meshwork_steps INDEXED BY meshwork_quiet_waits SET is_quiet = NULL, token = (SELECT s.token FROM job_states s WHERE s.seq = ?1)
     WHERE job = ?1 AND is_quiet AND instr(char(10) || awaits || char(10), char(10) || ?2 || char(10))";

@@ -25,22 +25,21 @@ const WAKE_KEY: &str = "UPDATE limit_wakes SET at_ms = 0 WHERE limit_key = ?1";
 const WAKE_PREFIX: &str =
     "UPDATE limit_wakes SET at_ms = 0 WHERE substr(limit_key, 1, length(?1)) = ?1";
 const BUCKETS: &str = "SELECT name, full_at_us, interval_us FROM limit_buckets WHERE scope = ?1";
-const REVOKE: &str =
-    "UPDATE job_states SET state = 1, owner = NULL, token = token + 1 WHERE seq = ?1 AND state = 2";
+const REVOKE: &str = sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1 WHERE seq = ?1 AND state = " CLAIMED);
 /// Counts the held and the waiting jobs of each name in a scope. Unless `?2` is negative, it reads at most
 /// that many waiting jobs, and also counts those that have no name.
-const USES: &str = "
+const USES: &str = sql!("
     SELECT CASE ?1 WHEN 0 THEN s.limit_key WHEN 1 THEN s.tenant WHEN 2 THEN h.queue ELSE h.name END AS named,
         sum(s.is_held), sum(NOT s.is_held)
     FROM (
-        SELECT handler, limit_key, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (2, 3)
+        SELECT handler, limit_key, tenant, 1 AS is_held FROM job_states INDEXED BY held WHERE state IN (" CLAIMED ", " RUNNING ")
         UNION ALL SELECT * FROM (
-            SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = 1
+            SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY due WHERE state = " QUEUED "
             UNION ALL SELECT handler, limit_key, tenant, 0 FROM job_states INDEXED BY parked
-            WHERE due_by = -7 AND state IN (0, 5) LIMIT ?2
+            WHERE due_by = -7 AND state IN (" SCHEDULED ", " FAILED ") LIMIT ?2
         )
     ) s CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE named IS NOT NULL OR ?2 >= 0 GROUP BY named";
+    WHERE named IS NOT NULL OR ?2 >= 0 GROUP BY named");
 
 pub(super) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
     let number: u8 = row.get(0)?;

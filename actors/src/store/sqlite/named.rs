@@ -11,10 +11,116 @@ macro_rules! sql {
     (@ DEAD) => { 6 };
     (@ CANCELLED) => { 7 };
     (@ UNFINISHED) => { "(0, 1, 2, 3, 5)" };
+    (@ FINISHED) => { "(4, 6, 7)" };
+    // The values of `cause`.
+    (@ INTERRUPTED) => { 1 };
+    (@ EXPIRED) => { 2 };
+    (@ PREREQUISITE_FAILED) => { 3 };
     // The bits of `due_by`.
     (@ STEADY) => { 1 };
     (@ BEHIND) => { 2 };
     (@ BLOCKED) => { 4 };
     (@ $text:literal) => { $text };
+    (@ $other:tt) => { compile_error!(concat!("add `", stringify!($other), "` to `sql!` in named.rs")) };
     ($($part:tt)+) => { concat!($(sql!(@ $part)),+) };
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use meshwork_protocol::job::JobState;
+
+    /// Splits source code into words, parameters, operators and punctuation, without comments.
+    fn tokens(source: &str) -> Vec<&[u8]> {
+        let is_word = |c: &u8| c.is_ascii_alphanumeric() || b"_?".contains(c);
+        let is_sign = |c: &u8| b"<>=!".contains(c);
+        let joins = |a: &u8, b: &u8| is_word(a) && is_word(b) || is_sign(a) && is_sign(b);
+        let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
+        code.flat_map(str::split_whitespace).flat_map(|it| it.as_bytes().chunk_by(joins)).collect()
+    }
+
+    /// Returns whether the operand that `tokens` starts with is a number, or lists or chooses one.
+    fn is_number(tokens: &[&[u8]]) -> bool {
+        let ([b"(", list @ ..] | [b"iif", b"(", list @ ..]) = tokens else {
+            return matches!(tokens, [[b'0'..=b'9'], ..]);
+        };
+        let mut depth = 0;
+        for (at, token) in list.iter().enumerate() {
+            match *token {
+                b"(" => depth += 1,
+                b")" if depth == 0 => break,
+                b")" => depth -= 1,
+                b"," if depth == 0 && is_number(&list[at + 1..]) => return true,
+                _ => {}
+            }
+        }
+        is_number(list)
+    }
+
+    /// Returns the first piece of `source` that writes a state as a number.
+    fn bare_state(source: &str) -> Option<String> {
+        let tokens = tokens(source);
+        let at = (0..tokens.len()).find(|at| match &tokens[*at..] {
+            [b"state", b"NOT", _, rest @ ..]
+            | [b"state", b"IS", b"NOT", rest @ ..]
+            | [b"state", b"IN" | b"IS" | b"BETWEEN" | b"WHEN", rest @ ..]
+            | [b"state", [b'<' | b'>' | b'=' | b'!', ..], rest @ ..] => is_number(rest),
+            [[b'0'..=b'9'], b"AS" | b"=", b"state", ..] => true,
+            _ => false,
+        })?;
+        let piece = tokens[at..tokens.len().min(at + 12)].join(&b' ');
+        Some(String::from_utf8_lossy(&piece).into_owned())
+    }
+
+    #[test]
+    fn statements_name_their_states() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/sqlite");
+        for entry in fs::read_dir(directory).expect("the store's sources") {
+            let path = entry.expect("a directory entry").path();
+            // Migrations keep their numbers, and this file has the examples below.
+            let is_exempt = path.ends_with("schema.rs") || path.ends_with("named.rs");
+            if !is_exempt && path.extension().is_some_and(|it| it == "rs") {
+                let source = fs::read_to_string(&path).expect("a source file");
+                assert_eq!(bare_state(&source), None, "name the state with `sql!` in {path:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn bare_states_are_detected() {
+        for bare in [
+            "s.state=1",
+            "state\n<> 4",
+            "state NOT IN (0)",
+            "state IN (DEAD, 7)",
+            "state = iif(f(x), DEAD, 5)",
+            "5 AS state",
+        ] {
+            assert!(bare_state(bare).is_some(), "{bare}");
+        }
+        for named in ["state = ?1", "state(row, 1)", "state = iif(x = 0, DEAD, ?2), 1"] {
+            assert_eq!(bare_state(named), None);
+        }
+    }
+
+    #[test]
+    fn names_match_the_stored_numbers() {
+        for state in JobState::ALL {
+            let named = match state {
+                JobState::Scheduled => sql!(SCHEDULED),
+                JobState::Queued => sql!(QUEUED),
+                JobState::Claimed => sql!(CLAIMED),
+                JobState::Running => sql!(RUNNING),
+                JobState::Succeeded => sql!(SUCCEEDED),
+                JobState::Failed => sql!(FAILED),
+                JobState::Dead => sql!(DEAD),
+                JobState::Cancelled => sql!(CANCELLED),
+            };
+            assert_eq!(named, state.number().to_string());
+            assert_eq!(sql!(FINISHED).contains(named), state.is_final());
+            assert_ne!(sql!(UNFINISHED).contains(named), state.is_final());
+        }
+    }
 }

@@ -38,12 +38,12 @@ const ERRORS: &str = "
     SELECT e.at_ms, e.attempt, n.id, e.error
     FROM attempt_errors e JOIN nodes n ON n.seq = e.node WHERE e.seq = ?1 ORDER BY e.token";
 /// Without those that one which has not ended has waited for.
-pub(super) const OLD: &str = "
+pub(super) const OLD: &str = sql!("
     SELECT finished_ms, seq FROM job_states INDEXED BY ended
     WHERE state = ?1 AND is_message = ?5 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (
         SELECT 1 FROM prerequisites p CROSS JOIN job_states w ON w.seq = p.job
-        WHERE p.awaited = job_states.seq AND w.state IN (0, 1, 2, 3, 5)
-    ) ORDER BY finished_ms LIMIT ?4";
+        WHERE p.awaited = job_states.seq AND w.state IN " UNFINISHED "
+    ) ORDER BY finished_ms LIMIT ?4");
 
 /// Selects the finished messages to actors, or the other finished jobs.
 macro_rules! ended {
@@ -61,13 +61,13 @@ pub(super) const ENDED: &str = concat!(ended!(0), " UNION ALL ", ended!(1), " OR
 const IS_OLD: &str = "
     SELECT is_message, finished_ms FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state = ?2 AND finished_ms <= ?3";
-const ATTEMPTS: &str = "
+const ATTEMPTS: &str = sql!("
     SELECT a.attempt, n.id, a.state, a.started_ms, a.ran_ms, a.at_ms, a.log FROM (
-        SELECT token, attempt, node, 5 AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
+        SELECT token, attempt, node, " FAILED " AS state, started_ms, ran_ms, at_ms, log FROM attempt_errors
         WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)
         UNION ALL SELECT NULL, attempts, owner, state, started_ms, ran_ms, finished_ms, NULL FROM job_states
-        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (3, 4, 7) AND replaced_by IS NULL
-    ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST";
+        WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" RUNNING ", " SUCCEEDED ", " CANCELLED ") AND replaced_by IS NULL
+    ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST");
 const REMOVE: [&str; 3] = [
     "DELETE FROM attempt_errors WHERE seq IN (SELECT value FROM json_each(?1))",
     "DELETE FROM job_states WHERE seq IN (SELECT value FROM json_each(?1))",

@@ -30,30 +30,30 @@ const FIND: &str =
 const NOTE: &str = "
     INSERT INTO prerequisites (job, nth, awaited, must_succeed, has_ended) VALUES (?1, ?2, ?3, ?4, ?5)";
 /// A later job of the same request may have found the job expired.
-const WAIT: &str =
-    "UPDATE job_states SET state = 0, due_by = due_by + 4 WHERE seq = ?1 AND state IN (0, 1)";
-const FAIL: &str = "
-    UPDATE job_states SET state = 7, cause = 3, finished_ms = ?2 WHERE seq = ?1 AND state IN (0, 1)";
+const WAIT: &str = sql!("UPDATE job_states SET state = " SCHEDULED ", due_by = due_by + 4 WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ")");
+const FAIL: &str = sql!("
+    UPDATE job_states SET state = " CANCELLED ", cause = " PREREQUISITE_FAILED ", finished_ms = ?2 WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ")");
 /// Those that wait for a job which has ended, and have not heard of it; and whether they end by that.
-pub(super) const AWAITED_BY: &str = "
-    SELECT p.job, p.nth, p.must_succeed AND e.state <> 4
+pub(super) const AWAITED_BY: &str = sql!("
+    SELECT p.job, p.nth, p.must_succeed AND e.state <> " SUCCEEDED "
     FROM job_states e CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = e.seq
-    WHERE e.seq = ?1 AND e.state IN (4, 6, 7) AND p.has_ended = 0 LIMIT ?2";
+    WHERE e.seq = ?1 AND e.state IN " FINISHED " AND p.has_ended = 0 LIMIT ?2");
 pub(super) const NOTE_END: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND nth = ?2";
 /// Where nothing is left that a job waits for, it is due by its own time; if that has passed, from now by the steady clock.
-pub(super) const MAKE_DUE: &str = "
+pub(super) const MAKE_DUE: &str = sql!("
     UPDATE job_states
     SET due_by = (due_by - 4) | (due_ms <= iif(due_by & 1, ?3, ?2)),
         due_ms = iif(due_ms <= iif(due_by & 1, ?3, ?2), ?3, due_ms)
-    WHERE seq = ?1 AND state = 0 AND due_by >= 4 AND NOT EXISTS (
+    WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4 AND NOT EXISTS (
         SELECT 1 FROM prerequisites INDEXED BY not_ended WHERE job = ?1 AND has_ended = 0
-    ) RETURNING priority";
+    ) RETURNING priority");
 pub(super) const CLOSE_LINKS: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
 /// Whether a job is a compensation that only its turn unblocks.
 const IS_IN_LINE: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
-const IS_AFTER: &str = "SELECT 1 FROM job_states WHERE seq = ?1 AND state = 0 AND due_by >= 4";
+const IS_AFTER: &str =
+    sql!("SELECT 1 FROM job_states WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4");
 pub(super) const PREREQUISITES: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress, p.nth
     FROM jobs w CROSS JOIN prerequisites p ON p.job = w.seq
@@ -67,9 +67,9 @@ const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
 /// A job that a prerequisite cancelled keeps its link when that prerequisite is deleted after a
 /// successful retry. Without any link, a replay would be refused. No job has the seq -1.
-const KEEP: &str = "
+const KEEP: &str = sql!("
     UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
-        AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = 3)";
+        AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = " PREREQUISITE_FAILED ")");
 const FORGET: [&str; 2] =
     ["DELETE FROM prerequisites WHERE job = ?1", "DELETE FROM prerequisites WHERE awaited = ?1"];
 

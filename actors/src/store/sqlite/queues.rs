@@ -28,16 +28,16 @@ const JOIN_SETS: &str = "
     INSERT INTO handler_sets SELECT digest, ?1 FROM handler_sets WHERE handler = ?2";
 pub(super) const CHANGED: &str = "UPDATE store SET queues = queues + 1";
 const WAS_USED: &str = "SELECT ?1 = 'default' OR EXISTS (SELECT 1 FROM handlers WHERE queue = ?1)";
-const LIST: &str = "
+const LIST: &str = sql!("
     SELECT queue, sum(waiting), max(since_ms) FROM (
         SELECT h.queue, (
-            SELECT count(*) FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
+            SELECT count(*) FROM job_states s INDEXED BY due WHERE s.state = " QUEUED " AND s.handler = h.seq
         ) + (
             SELECT count(*) FROM job_states s INDEXED BY later
-            WHERE s.state IN (0, 5) AND s.handler = h.seq
+            WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.seq
         ) AS waiting, NULL AS since_ms
         FROM handlers h UNION ALL SELECT queue, 0, since_ms FROM paused
-    ) GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
+    ) GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue");
 
 impl Tx<'_> {
     /// What is remembered of queues is true in this transaction from now on, where the store has counted this

@@ -23,63 +23,63 @@ use super::duplicates::or_holder;
 use super::operation::{Operation, Precedence, Reply};
 use super::served::{queues_of, serves};
 
-pub(super) const CLAIMS_OF: &str = "
-    SELECT j.id, s.token, s.state = 3, j.at_most_once OR s.attempts >= j.max_attempts
+pub(super) const CLAIMS_OF: &str = sql!("
+    SELECT j.id, s.token, s.state = " RUNNING ", j.at_most_once OR s.attempts >= j.max_attempts
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
-    WHERE s.state IN (2, 3) AND s.owner = ?1 ORDER BY s.seq";
+    WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
 pub(super) const LOOKUP: &str = "
     SELECT j.id, s.state, s.attempts, s.error, s.result, s.cause, s.progress
     FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
 pub(super) const NEXT_DUE: &str = concat!(
-    "
+    sql!("
     SELECT min((
         SELECT s.due_ms FROM job_states s INDEXED BY later
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 0
+        WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.handler AND s.due_by = 0
         ORDER BY s.due_ms LIMIT 1
     )), min((
         SELECT s.due_ms FROM job_states s INDEXED BY later
-        WHERE s.state IN (0, 5) AND s.handler = h.handler AND s.due_by = 1
+        WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.handler AND s.due_by = 1
         ORDER BY s.due_ms LIMIT 1
     )), max((
         SELECT s.priority FROM job_states s INDEXED BY due
-        WHERE s.state = 1 AND s.handler = h.handler ORDER BY s.priority DESC LIMIT 1
+        WHERE s.state = " QUEUED " AND s.handler = h.handler ORDER BY s.priority DESC LIMIT 1
     )), min((
         SELECT w.at_ms FROM limit_wakes w INDEXED BY waking WHERE w.handler = h.handler
         ORDER BY w.at_ms LIMIT 1
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
-    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND",
+    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND"),
     serves!("n.handlers", "k.queue")
 );
 const NEXT_TENANT: &str = concat!(
-    "
+    sql!("
     SELECT min((
         SELECT s.tenant FROM job_states s INDEXED BY due
-        WHERE s.state = 1 AND s.handler = h.handler AND s.priority = ?2 AND s.tenant > ?3
+        WHERE s.state = " QUEUED " AND s.handler = h.handler AND s.priority = ?2 AND s.tenant > ?3
         ORDER BY s.tenant LIMIT 1
     ))
     FROM nodes n CROSS JOIN handler_sets h ON h.digest = n.handlers
     CROSS JOIN handlers k ON k.seq = h.handler
-    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND",
+    WHERE n.id = ?1 AND NOT EXISTS (SELECT 1 FROM paused p WHERE p.queue = k.queue) AND"),
     serves!("n.handlers", "k.queue")
 );
 /// The sets and the known handlers are given as JSON arrays.
 pub(super) const UNSERVED: &str = concat!(
-    "
+    sql!("
     SELECT h.name, sum(iif(h.name IN (SELECT value FROM json_each(?2)), EXISTS (
-        SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
+        SELECT 1 FROM job_states s INDEXED BY due WHERE s.state = " QUEUED " AND s.handler = h.seq
     ) OR EXISTS (
-        SELECT 1 FROM job_states s INDEXED BY later WHERE s.state IN (0, 5) AND s.handler = h.seq
+        SELECT 1 FROM job_states s INDEXED BY later WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.seq
     ), (
-        SELECT count(*) FROM job_states s INDEXED BY due WHERE s.state = 1 AND s.handler = h.seq
+        SELECT count(*) FROM job_states s INDEXED BY due WHERE s.state = " QUEUED " AND s.handler = h.seq
     ) + (
         SELECT count(*) FROM job_states s INDEXED BY later
-        WHERE s.state IN (0, 5) AND s.handler = h.seq
+        WHERE s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = h.seq
     )))
     FROM handlers h WHERE h.seq NOT IN (
         SELECT x.handler FROM json_each(?1) CROSS JOIN handler_sets x ON x.digest = value
-        CROSS JOIN handlers k ON k.seq = x.handler WHERE",
+        CROSS JOIN handlers k ON k.seq = x.handler WHERE"),
     serves!("x.digest", "k.queue"),
     ") GROUP BY h.name ORDER BY h.name"
 );

@@ -18,19 +18,19 @@ use super::reads::state;
 
 /// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
 /// cancelled by a prerequisite (cause 3), but has no link that could have cancelled it.
-pub(super) const CANDIDATE: &str = "
+pub(super) const CANDIDATE: &str = sql!("
     SELECT s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT h.id FROM job_states o INDEXED BY unique_keys CROSS JOIN jobs h ON h.seq = o.seq
         WHERE o.unique_of = s.unique_of AND o.tenant = s.tenant AND o.unique_key = s.unique_key
-            AND o.state IN (0, 1, 2, 3, 5)
+            AND o.state IN " UNFINISHED "
     ), EXISTS (
-        SELECT 1 FROM jobs n CROSS JOIN job_states o ON o.seq = n.seq WHERE n.id = s.replaced_by AND o.state = 4
+        SELECT 1 FROM jobs n CROSS JOIN job_states o ON o.seq = n.seq WHERE n.id = s.replaced_by AND o.state = " SUCCEEDED "
     ), EXISTS (SELECT 1 FROM untold u WHERE u.seq = s.seq),
     EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.awaited + 0 = 0)
-        OR s.cause = 3 AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
+        OR s.cause = " PREREQUISITE_FAILED " AND NOT EXISTS (SELECT 1 FROM prerequisites p WHERE p.job = s.seq AND p.must_succeed),
     s.replaced_by, EXISTS (SELECT 1 FROM meshwork_mail m WHERE m.job = s.seq AND m.source GLOB 'undo *')
         OR s.undone IS NOT NULL
-    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (6, 7)";
+    FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1 AND s.state IN (" DEAD ", " CANCELLED ")");
 pub(super) const LINKS: &str = "
     SELECT p.nth, j.id, s.state, p.must_succeed FROM prerequisites p
     CROSS JOIN job_states s ON s.seq = p.awaited CROSS JOIN jobs j ON j.seq = p.awaited
@@ -38,28 +38,28 @@ pub(super) const LINKS: &str = "
 const OPEN_LINK: &str = "UPDATE prerequisites SET has_ended = 0 WHERE job = ?1 AND nth = ?2";
 /// `?3` is added to `due_by` for a serial key, and `?4` for unfinished prerequisites. A job that was
 /// cancelled because of its prerequisite keeps a start time that is still ahead.
-const REVIVE: &str = "
+const REVIVE: &str = sql!("
     UPDATE job_states SET
         (state, due_by, due_ms) = (
             SELECT serial_key IS NULL AND ?4 = 0 AND NOT is_early,
                 iif(is_early, due_by & 1, 1) + iif(serial_key IS NULL, 0, ?3) + ?4, iif(is_early, due_ms, ?2)
-            FROM (SELECT cause = 3 AND due_ms > iif(due_by & 1, ?2, ?5) AS is_early)
+            FROM (SELECT cause = " PREREQUISITE_FAILED " AND due_ms > iif(due_by & 1, ?2, ?5) AS is_early)
         ),
         owner = NULL, token = token + 1, attempts = 0, crashes = 0, lapses = 0,
         error = NULL, finished_ms = NULL, cause = 0, cancelled = 0, started = 0, suspect = 0,
         expires_ms = NULL, progress = NULL, burst = NULL
-    WHERE seq = ?1";
-const COVER: &str = "
-    UPDATE job_states SET state = 4, cause = 0, error = NULL, burst = NULL, replaced_by = ?2,
+    WHERE seq = ?1");
+const COVER: &str = sql!("
+    UPDATE job_states SET state = " SUCCEEDED ", cause = 0, error = NULL, burst = NULL, replaced_by = ?2,
         (result, finished_ms) = (
             SELECT l.result, l.finished_ms FROM jobs j CROSS JOIN job_states l ON l.seq = j.seq WHERE j.id = ?2
         )
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
-pub(super) const DEPENDANTS: &str = "
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
+pub(super) const DEPENDANTS: &str = sql!("
     SELECT s.seq, d.id FROM jobs j
     CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = j.seq
     CROSS JOIN job_states s ON s.seq = p.job CROSS JOIN jobs d ON d.seq = p.job
-    WHERE j.id = ?1 AND p.must_succeed AND s.state = 7 AND s.cause = 3";
+    WHERE j.id = ?1 AND p.must_succeed AND s.state = " CANCELLED " AND s.cause = " PREREQUISITE_FAILED);
 
 fn candidate(tx: &Tx<'_>, id: JobId) -> rusqlite::Result<Option<Candidate>> {
     let mut links = tx.connection.prepare_cached(LINKS)?;

@@ -33,7 +33,7 @@ const LANE_ROWS: u64 = 8;
 
 /// Selects entries in the order of an index.
 macro_rules! entries {
-    ($index:literal, $rest:literal) => {
+    ($index:literal, $rest:expr) => {
         concat!(
             "SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
             FROM job_states s ", $index, " CROSS JOIN handlers h ON h.seq = +s.handler WHERE ", $rest
@@ -42,63 +42,67 @@ macro_rules! entries {
 }
 
 pub(super) const ACCEPTED: &str = entries!("NOT INDEXED", "s.seq < ?1 ORDER BY s.seq DESC");
-pub(super) const SET_ASIDE: &str =
-    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq < ?1 ORDER BY s.seq DESC");
+pub(super) const SET_ASIDE: &str = entries!(
+    "INDEXED BY set_aside",
+    sql!("s.state >= " FAILED " AND s.seq < ?1 ORDER BY s.seq DESC")
+);
 pub(super) const SET_ASIDE_OLDEST_FIRST: &str =
-    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq > ?1 ORDER BY s.seq");
-pub(super) const HELD: &str =
-    entries!("INDEXED BY held", "s.state IN (2, 3) AND s.seq < ?1 ORDER BY s.seq DESC");
+    entries!("INDEXED BY set_aside", sql!("s.state >= " FAILED " AND s.seq > ?1 ORDER BY s.seq"));
+pub(super) const HELD: &str = entries!(
+    "INDEXED BY held",
+    sql!("s.state IN (" CLAIMED ", " RUNNING ") AND s.seq < ?1 ORDER BY s.seq DESC")
+);
 pub(super) const LATER: [&str; 2] = [
     entries!(
         "INDEXED BY later",
-        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms = ?3 AND s.seq < ?4
-        ORDER BY s.seq DESC"
+        sql!("s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms = ?3 AND s.seq < ?4
+        ORDER BY s.seq DESC")
     ),
     entries!(
         "INDEXED BY later",
-        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms > ?3 AND s.due_ms <= ?4
-        ORDER BY s.due_ms DESC, s.seq DESC"
+        sql!("s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms > ?3 AND s.due_ms <= ?4
+        ORDER BY s.due_ms DESC, s.seq DESC")
     ),
 ];
 pub(super) const QUEUED: [&str; 4] = [
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms = ?4 AND s.seq < ?5
-        ORDER BY s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms = ?4 AND s.seq < ?5
+        ORDER BY s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms < ?4
-        ORDER BY s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms < ?4
+        ORDER BY s.due_ms DESC, s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant < ?3
-        ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant < ?3
+        ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority > ?2
-        ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority > ?2
+        ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC")
     ),
 ];
 /// The next pair of a handler and a tenant that has unique keys. A comparison of rows would step over
 /// all entries of the previous pair.
-const NEXT_KEYS: &str = "
+const NEXT_KEYS: &str = sql!("
     SELECT * FROM (
         SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
-        WHERE unique_key IS NOT NULL AND state IN (0, 1, 2, 3, 5) AND unique_of = ?1 AND tenant < ?2
+        WHERE unique_key IS NOT NULL AND state IN " UNFINISHED " AND unique_of = ?1 AND tenant < ?2
         ORDER BY tenant DESC LIMIT 1
     ) UNION ALL SELECT * FROM (
         SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
-        WHERE unique_key IS NOT NULL AND state IN (0, 1, 2, 3, 5) AND unique_of < ?1
+        WHERE unique_key IS NOT NULL AND state IN " UNFINISHED " AND unique_of < ?1
         ORDER BY unique_of DESC, tenant DESC LIMIT 1
-    )";
+    )");
 /// Like `entries!`, with the handler of the key as the lane.
-const KEYED: &str = "
+const KEYED: &str = sql!("
     SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error
     FROM job_states s INDEXED BY unique_keys CROSS JOIN handlers h ON h.seq = +s.handler
-    WHERE s.state IN (0, 1, 2, 3, 5) AND s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3";
+    WHERE s.state IN " UNFINISHED " AND s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3");
 const AWAITS: &str = "
     SELECT coalesce(group_concat(awaits, char(10)), '') FROM meshwork_steps INDEXED BY meshwork_open_waits
     WHERE job = ?1 AND awaits IS NOT NULL";

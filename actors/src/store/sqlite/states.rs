@@ -24,10 +24,10 @@ const BEHIND: &str = "
     SELECT seq, due_by < 4 AND due_ms <= iif(due_by & 1, ?4, ?3) FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL AND due_by & 2 = 2 ORDER BY seq";
 const STANDING: &str = "SELECT state, token, owner, started_ms FROM job_states WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
-const SUCCEED: &str = "
-    UPDATE job_states SET state = 4, result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4,
+const SUCCEED: &str = sql!("
+    UPDATE job_states SET state = " SUCCEEDED ", result = ?2, error = NULL, attempts = max(attempts, 1), owner = ?3, finished_ms = ?4,
         started_ms = ?5
-    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)";
+    WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 
 /// A job's state, its token, and its owner and start time.
 type Standing = (JobState, i64, [Option<i64>; 2]);

@@ -13,10 +13,10 @@ use super::holds;
 use super::mailbox::{answer_to, take};
 use super::operation::{Operation, Precedence, Reply};
 
-const RUNNING: &str = "
+const RUNNING: &str = sql!("
     SELECT s.seq, s.attempts, s.cancelled, s.has_steps, s.serial_key IS NOT NULL,
         NOT EXISTS (SELECT 1 FROM meshwork_steps WHERE job = s.seq AND name = ?3)
-    FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = 3 AND s.token = ?2";
+    FROM job_states s WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = " RUNNING " AND s.token = ?2");
 const MARK: &str = "
     UPDATE job_states SET has_steps = 1, attempts = iif(?2, 1, attempts), version = coalesce(?3, version) WHERE seq = ?1";
 const FORGET: &str = "DELETE FROM meshwork_steps WHERE job = ?1 AND name = ?2 RETURNING received, iif(received, result, NULL)";

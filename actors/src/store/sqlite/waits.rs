@@ -13,7 +13,8 @@ use super::gates::{NAMES, names};
 use super::operation::{Operation, Precedence, Reply};
 use super::served::serves;
 
-pub(super) const WAITS: &str = concat!("
+pub(super) const WAITS: &str = concat!(
+    sql!("
     SELECT iif(s.due_by >= 4, (
         SELECT o.id FROM prerequisites p INDEXED BY not_ended CROSS JOIN jobs o ON o.seq = p.awaited
         WHERE p.job = s.seq AND p.has_ended = 0 ORDER BY p.nth LIMIT 1
@@ -23,7 +24,7 @@ pub(super) const WAITS: &str = concat!("
             AND f.due_by & 2 = 0
         UNION ALL SELECT (SELECT u.job FROM meshwork_undo_waits u WHERE u.flow = k.flow ORDER BY u.nth, u.job)
         FROM meshwork_holds k WHERE k.tenant = s.tenant AND k.serial_key = s.serial_key
-    ), NULL), iif(s.state = 0, s.error, NULL),
+    ), NULL), iif(s.state = " SCHEDULED ", s.error, NULL),
     h.queue, EXISTS (SELECT 1 FROM paused p WHERE p.queue = h.queue),
     h.name, NOT EXISTS (
         SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
@@ -31,12 +32,15 @@ pub(super) const WAITS: &str = concat!("
     ), iif(s.due_by = 3, (
         SELECT o.id FROM job_states f INDEXED BY meshwork_bursts CROSS JOIN jobs o ON o.seq = f.seq
         WHERE f.debounce_key = s.debounce_key AND (f.replaced_by IS NULL) = 1 AND f.burst IS NOT NULL
-            AND f.state IN (0, 1, 2, 3, 5) AND (f.burst = s.burst) = (s.replaced_by IS NOT NULL)
+            AND f.state IN " UNFINISHED " AND (f.burst = s.burst) = (s.replaced_by IS NOT NULL)
     ), NULL) AS debounce, NOT EXISTS (
         SELECT 1 FROM nodes n CROSS JOIN handler_sets x ON x.digest = n.handlers AND x.handler = h.seq
-        WHERE n.reaped = 0 AND", serves!("n.handlers", "h.queue"), ") AS is_unserved
+        WHERE n.reaped = 0 AND"),
+    serves!("n.handlers", "h.queue"),
+    sql!(") AS is_unserved
     FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq CROSS JOIN handlers h ON h.seq = s.handler
-    WHERE j.id = ?1 AND s.state IN (0, 1, 5)");
+    WHERE j.id = ?1 AND s.state IN (" SCHEDULED ", " QUEUED ", " FAILED ")")
+);
 
 fn waits(row: &Row<'_>) -> rusqlite::Result<Waits> {
     let job = |at| row.get::<_, Option<_>>(at).map(|id| id.map(JobId::from_bytes));
