@@ -15,6 +15,9 @@ pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 /// not locked out for minutes.
 pub const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 
+/// A poll of this length counts as a stall of its thread. Fair turns cannot shield the other tenants from it.
+pub const STALLING_POLL: Duration = Duration::from_millis(100);
+
 /// The time that a tenant of weight 1 gets per round. A hundred busy tenants are all served within
 /// 10 ms, and the cost of switching stays small compared with the work in a turn.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);
@@ -273,6 +276,41 @@ pub const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a per-node limit may keep a job in the deque of a node that has a slot for each of its jobs.
 /// Such a node releases at most one job per slot in this time.
 pub const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The work that a node queues beside unlinked peers, which cannot steal it. Half of it covers a claim
+/// on a distant database, and a wake through the store would not start the jobs much sooner elsewhere.
+pub const UNLINKED_AHEAD: Duration = Duration::from_millis(125);
+
+/// How often such a node checks that its queued jobs move. It exceeds the time between two batches of
+/// starts.
+pub const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// How long after nudging an unlinked peer a node looks for the job itself. Not every store delivers
+/// the nudge, and the peer may have left. It exceeds the poll interval behind a connection pooler.
+pub const UNLINKED_HEAD_START: Duration = Duration::from_millis(250);
+
+/// How long a node leaves the last attempt of a job that it has failed to its unlinked peers. It covers
+/// two default polls, because one may coincide with this node's claim.
+pub const LAST_RETRY_WAIT: Duration = Duration::from_millis(2_500);
+
+/// The number of such jobs that a node remembers. A broken node is quarantined after far fewer failures.
+pub const LAST_RETRIES_MAX: usize = 64;
+
+/// How long a newly listed node has to join the mesh before it counts as unlinked.
+pub const JOIN_GRACE: Duration = Duration::from_secs(1);
+
+/// The unanswered pings in a row after which a member is silent. If a tenth of all datagrams are lost,
+/// that happens to one probe in 4,000.
+pub const SILENT_PINGS: u32 = 5;
+
+/// Two failed connections within this time unlink a pair of members. A single one may be a restart.
+pub const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
+
+/// The least time between the two. A node that has stalled receives several reports at once.
+pub const CONNECT_FAILURES_APART: Duration = Duration::from_secs(2);
+
+/// How long such a pair stays unlinked. Each new trial can delay jobs by one connection timeout.
+pub const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
 
 /// How long after a claim has left a place to another lane the node claims again. Another node needs
 /// a datagram and a round trip to take the place.
@@ -553,10 +591,25 @@ pub const LOOKUP_JOBS_MAX: usize = 512;
 /// [`AWAITS_MAX`] awaited jobs, each is polled every 32 s.
 pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 
+/// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
+pub const WATCH_AGAIN: Duration = Duration::from_secs(20);
+
+/// A node keeps a watch for one to two of these terms. It exceeds [`WATCH_AGAIN`].
+pub const WATCH_TERM: Duration = Duration::from_secs(30);
+
+/// The number of watched jobs that ends a term early, which bounds them to a few megabytes.
+pub const WATCHES_MAX: usize = 1 << 14;
+
+/// The maximum number of processes that watch one job in a term. Further ones find it by polling.
+pub const WATCHERS_MAX: usize = 16;
+
+/// How long a watch is put off if the outcome is likely to arrive without it. A short job is done by then.
+pub const WATCH_DELAY: Duration = Duration::from_millis(10);
+
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.
 pub const OUTCOME_POLL: Duration = Duration::from_secs(1);
 
-/// The shortest interval between the polls of a client, which receives no hints. It bounds them at 40
+/// The shortest interval between the polls of a client. It bounds them at 40
 /// per second, apart from the first lookups of each job.
 pub const EARLY_LOOKUP_TICK: Duration = Duration::from_millis(25);
 
@@ -642,6 +695,10 @@ pub const ADMISSION_WAIT: Duration = Duration::from_millis(1_500);
 /// The maximum number of outgoing membership streams, not counting those to seeds and those for
 /// admissions.
 pub const SYNC_DIALS_MAX: usize = 16;
+
+/// The most unknown nodes that are dialled for one listing of the leases. More than one, because some
+/// may have crashed, and few, because behind a firewall every dial fails.
+pub const DISCOVERY_DIALS_MAX: usize = 3;
 
 /// The maximum number of replies per protocol period to pings from nodes that are not present
 /// members. It is enough for a burst of joins, but too few for a reflection attack on a spoofed

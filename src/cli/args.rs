@@ -265,7 +265,7 @@ fn parse_kill(text: &str) -> Result<Kill, String> {
     after_help = "Examples:\n  \
                   meshwork node --id a --db jobs.db --run resize=./resize.py\n  \
                   meshwork node --id b --db jobs.db --bind 127.0.0.1:7947 --seed 127.0.0.1:7946\n  \
-                  meshwork node --id c --db jobs.db --key-file mesh.key\n  \
+                  meshwork node --db jobs.db --key-file mesh.key\n  \
                   meshwork node --config node.toml --print-config"
 )]
 pub(crate) struct NodeArgs {
@@ -292,6 +292,11 @@ pub(crate) struct NodeArgs {
     /// Read settings from this TOML file [default: the value of MESHWORK_CONFIG, if set]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+
+    /// Exit once no job is running or due here, or becomes due within TIME [default: 0s]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "0s")]
+    #[arg(value_parser = meshwork::parse_duration)]
+    pub(crate) until_idle: Option<Duration>,
 
     /// Print the effective settings as TOML and exit
     #[arg(long)]

@@ -55,7 +55,7 @@ use crate::wiring::placement::Placement;
 
 /// Configures and starts a node.
 ///
-/// Create a builder with [`Mesh::builder`], register handlers with [`job`](Self::job), and call
+/// Create a builder with [`Mesh::on`] or [`Mesh::builder`], register handlers with [`job`](Self::job), and call
 /// [`start`](Self::start). By default the node runs alone, listens on a free loopback port, and
 /// keeps its jobs in memory. Settings are validated when the node starts. The page
 /// `docs/reference/settings.md` in this package lists them all.
@@ -100,6 +100,26 @@ pub struct MeshBuilder {
 
 // This method is here because the builder depends on the handle, and not the other way round.
 impl Mesh {
+    /// Returns a builder for a node that keeps its jobs in `store`, and needs no other setting.
+    ///
+    /// The node's id is the host name with a random suffix, so any number of identical replicas can
+    /// run this code. They share their work through the store, and need not reach each other.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::prelude::*;
+    /// # async fn example(store: Store) -> Result<(), StartError> {
+    /// let mesh = Mesh::on(store).start_on_own_thread().await?;
+    /// println!("running as {}", mesh.id());
+    /// # Ok(()) }
+    /// ```
+    pub fn on(store: Store) -> MeshBuilder {
+        let mut builder = MeshBuilder::new("");
+        builder.config.generate_id();
+        builder.store(store)
+    }
+
     /// Returns a builder for a node named `id`.
     ///
     /// The name must be unique in the mesh and consist of 1 to 64 bytes of visible text without
@@ -448,6 +468,12 @@ impl MeshBuilder {
 
     // Settings. Each method sets one or several entries of the list in `config::settings`.
 
+    /// Sets the node's name, which must be unique in the mesh. See [`Mesh::builder`].
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.config.id = id.into();
+        self
+    }
+
     /// Returns the node name that is currently configured.
     pub fn node_id(&self) -> &str {
         &self.config.id
@@ -534,7 +560,8 @@ impl MeshBuilder {
     /// Adds a seed: the `host:port` gossip address of a node through which this node joins the
     /// mesh.
     ///
-    /// Host names are resolved again at each connection attempt.
+    /// Host names are resolved again at each connection attempt. A node with a key needs no seed,
+    /// because it finds the other nodes through the store.
     pub fn seed(mut self, seed: impl Into<String>) -> Self {
         self.config.seeds.push(seed.into());
         self
@@ -584,6 +611,15 @@ impl MeshBuilder {
     /// Range: 10ms to 1h. Other values make startup fail with [`ConfigError::OutOfRange`].
     pub fn busy_wait(mut self, wait: Duration) -> Self {
         self.config.of_store.busy_wait = wait;
+        self
+    }
+
+    /// Sets how long a starting node retries while its PostgreSQL server is unreachable, starting or
+    /// full. A rejected login, such as a wrong password, fails at once. Defaults to 1 minute.
+    ///
+    /// Range: 0s to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
+    pub fn store_wait(mut self, wait: Duration) -> Self {
+        self.config.store_wait = wait;
         self
     }
 
@@ -721,7 +757,7 @@ impl MeshBuilder {
     ///
     /// ```
     /// # use meshwork::prelude::*;
-    /// use meshwork::TenantOptions;
+    /// use meshwork::limits::TenantOptions;
     ///
     /// let node = Mesh::builder("worker-1").tenant("acme", TenantOptions::new().weight(3));
     /// ```
@@ -750,7 +786,8 @@ impl MeshBuilder {
     /// # Examples
     ///
     /// ```
-    /// use meshwork::{Limit, LimitTarget, Mesh};
+    /// use meshwork::limits::LimitTarget;
+    /// use meshwork::{Limit, Mesh};
     ///
     /// let builder = Mesh::builder("a")
     ///     .limit("partner/*", Limit::new().concurrency(2))
@@ -882,8 +919,8 @@ impl MeshBuilder {
     /// Sets how long the node's lease stays valid after each renewal. The node keeps its claimed
     /// jobs only while its lease is valid.
     ///
-    /// This is also how long the jobs of a dead node may wait before they are requeued. The value
-    /// must be the same on every node. Defaults to 15 s.
+    /// This is also how long the jobs of a dead node may wait before they are requeued. Nodes
+    /// link only if they have the same value. Defaults to 15 s.
     ///
     /// Range: 100ms to 1d. Other values make startup fail with [`ConfigError::OutOfRange`].
     #[doc(alias = "lease_ttl")]
@@ -923,7 +960,7 @@ impl MeshBuilder {
     /// ```
     /// # use meshwork::prelude::*;
     /// # use std::time::Duration;
-    /// use meshwork::Retention;
+    /// use meshwork::stores::Retention;
     ///
     /// let hour = Duration::from_secs(3_600);
     /// let node = Mesh::builder("worker-1").retention(Retention::new().succeeded(hour).dead(None));
@@ -1058,6 +1095,9 @@ impl MeshBuilder {
     }
 
     /// Starts the node on the current actix `System`.
+    ///
+    /// This waits up to [`store_wait`](Self::store_wait) for the database. If another process has a
+    /// lease under the same id and may be alive, it also waits up to one lease term.
     ///
     /// If seeds are configured, this waits up to 3 s for one of them to respond. The node starts
     /// even if none does, and keeps retrying them in the background.

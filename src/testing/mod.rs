@@ -8,8 +8,10 @@
 
 mod actors;
 mod context;
+mod driver;
 mod links;
 mod mesh;
+mod runtime;
 
 pub use context::{ContextBuilder, context, run, run_blocking};
 pub use links::{Link, LinkTable};

@@ -64,6 +64,7 @@ impl Recipients {
                 w.writes(from, &shared.metrics),
                 w.reads(from, &shared.table),
                 transmit,
+                w.recipient(from, &to.relay),
             )
         };
         Self {
@@ -96,9 +97,14 @@ impl Recipients {
                 push: w.recipient("LeaseKeeper", &jobs.deque),
                 forget: w.recipient("LeaseKeeper", &jobs.stealer),
                 generation: w.recipient("LeaseKeeper", &membership.members),
+                listed: w.recipient("LeaseKeeper", &membership.members),
                 notices: w.recipient("LeaseKeeper", overseer),
                 events: w.recipient("LeaseKeeper", &jobs.collector),
                 nudged: w.recipient("LeaseKeeper", &jobs.deque),
+                links: [
+                    w.recipient("LeaseKeeper", &membership.ring_keeper),
+                    w.recipient("LeaseKeeper", &jobs.deque),
+                ],
                 hints: hints(w, "LeaseKeeper"),
             },
             collector: result_collector::Recipients {
@@ -139,6 +145,7 @@ impl Recipients {
                 low_water: w.recipient("Stealer", &jobs.deque),
                 events: w.recipient("Stealer", &jobs.collector),
                 failed: w.recipient("Stealer", &jobs.lease_keeper),
+                links: w.recipient("Stealer", &jobs.lease_keeper),
             },
             listener: steal_listener::Recipients {
                 surrender: w.recipient("StealListener", &jobs.deque),

@@ -9,8 +9,8 @@ use meshwork_actors::durable::actor_host::StoreRecipients;
 use meshwork_actors::durable::stage::{Codecs, Stage};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::messages::{
-    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStealer, ReadExclusions,
-    ReadQuarantined,
+    AwaitIdle, CancelAll, CloseDeque, CloseStealer, JobEvent, PauseStarts, PauseStealer,
+    ReadExclusions, ReadQuarantined,
 };
 use meshwork_actors::jobs::result_collector::ResultCollector;
 use meshwork_actors::membership::gossip_socket::Bound;
@@ -93,6 +93,7 @@ pub(crate) struct Wired {
     pub(crate) report: ReportRecipients,
     pub(crate) members: Addr<MembershipStore>,
     pub(crate) round_trips: Recipient<ReadRoundTrips>,
+    pub(crate) pause_starts: Recipient<PauseStarts>,
     pub(crate) pause_stealer: Recipient<PauseStealer>,
     pub(crate) set_keyring: Recipient<SetKeyring>,
     pub(crate) keyring: Arc<ArcSwap<Keyring>>,
@@ -155,6 +156,7 @@ pub(crate) struct ReportRecipients {
     pub(crate) write: Recipient<Call<WriteReport>>,
     pub(crate) quarantined: Recipient<ReadQuarantined>,
     pub(crate) exclusions: Recipient<ReadExclusions>,
+    pub(crate) table: Arc<ArcSwap<MemberTable>>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) load: Arc<LoadCell>,
     pub(crate) metrics: Arc<Metrics>,
@@ -170,7 +172,7 @@ pub(crate) enum WireError {
 }
 
 /// Makes every address, then every recipient, then every actor.
-pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
+pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
     let mut wiring = Wiring::default();
     let w = &mut wiring;
     if let Some(name) = parts.own_store {
@@ -200,6 +202,8 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let durable = durable::Recipients::new(w, &unstarted, &store);
     let host_store = durable.host.store.clone();
     let courier = courier::connect(w, &unstarted, &shared);
+    let relay =
+        courier::connect_relay(w, &unstarted, &shared, &store, parts.setup.notices.as_mut());
     let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
@@ -239,6 +243,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         quarantined: w.recipient("Report", &unstarted.jobs.deque),
         exclusions: w.recipient("Report", &unstarted.jobs.deque),
         identity: w.reads("Report", &shared.identity),
+        table: w.reads("Report", &shared.table),
         load: w.reads("Report", &shared.load),
         metrics: w.writes("Report", &shared.metrics),
     };
@@ -246,6 +251,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
     let (members, ring_keeper) =
         (unstarted.membership.members.addr(), unstarted.membership.ring_keeper.addr());
     let round_trips = unstarted.membership.prober.addr().recipient();
+    let pause_starts = unstarted.jobs.executor.addr().recipient();
     let pause_stealer = unstarted.jobs.stealer.addr().recipient();
     let singletons = unstarted.singletons.addr().recipient();
     let set_keyring = unstarted.membership.socket.addr().recipient();
@@ -271,6 +277,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         Overseer::new(stop_sender, seeding_sender, drain_sender, reports, register_again)
     }));
     running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
+    running.push(unstarted.relay.start(&arbiters.work, &deaths, relay));
     let durable = Durable {
         unstarted: unstarted.durable,
         recipients: durable,
@@ -321,6 +328,7 @@ pub(crate) fn wire(parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError
         report,
         members,
         round_trips,
+        pause_starts,
         pause_stealer,
         set_keyring,
         keyring,

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, Running};
 use futures_util::future::join_all;
+use meshwork::durable_actors::SingletonError;
 use meshwork::testing::{Link, LinkTable};
-use meshwork::{Mesh, MeshBuilder, Singleton, SingletonContext, SingletonError, SingletonMessage};
+use meshwork::{Mesh, MeshBuilder, Singleton, SingletonContext, SingletonMessage};
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -118,8 +120,9 @@ async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
     let store = shared_store();
     let a = node("a", log).store(store.clone()).start().await.unwrap();
     eventually("it starts", async || log.count("started") > 0).await;
-    let b = b.store(store).seed(a.gossip_addr().to_string()).start().await.unwrap();
-    eventually("a knows b", async || a.members().present().count() == 2).await;
+    let b =
+        b.store(store).seeds(unless_unlinked([a.gossip_addr().to_string()])).start().await.unwrap();
+    eventually("a knows b", async || a.hash_ring().len() == 2).await;
     [a, b]
 }
 
@@ -282,6 +285,10 @@ async fn singleton_leaves_a_node_on_which_it_keeps_failing() {
 
 #[actix::test]
 async fn calls_fail_during_a_partition_and_work_after_it() {
+    if meshwork_test_support::is_unlinked() {
+        // There is no link to cut.
+        return;
+    }
     let (log, links) = (Log::default(), LinkTable::default());
     let [a, b] = pair(&log, Mesh::builder("b").links(Arc::new(links.clone()))).await;
     echo(&b, "").await.unwrap();

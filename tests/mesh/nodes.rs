@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use meshwork::prelude::*;
 use meshwork::{MeshBuilder, NodeState, NodeStatus};
+use meshwork_test_support::unless_unlinked;
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -58,7 +59,7 @@ async fn rates_and_a_quarantine_are_visible_from_another_node() {
     let folder = tempfile::tempdir().unwrap();
     let good = node("good", &folder).start().await.unwrap();
     let seeds = [good.gossip_addr().to_string()];
-    let broken = node("broken", &folder).seeds(seeds).start().await.unwrap();
+    let broken = node("broken", &folder).seeds(unless_unlinked(seeds)).start().await.unwrap();
     eventually("the quarantine is reported", async || {
         let jobs = (0..20).map(|_| Enqueue::new(&Save).queue("files"));
         for ticket in broken.enqueue_all(jobs).await.unwrap() {
@@ -112,7 +113,7 @@ async fn a_drained_node_finishes_its_job_and_is_not_drained_after_a_restart() {
     let (folder, gate) = (tempfile::tempdir().unwrap(), Gate::default());
     let a = node("a", &folder).start().await.unwrap();
     let start_b = async || {
-        let b = node("b", &folder).seeds([a.gossip_addr().to_string()]);
+        let b = node("b", &folder).seeds(unless_unlinked([a.gossip_addr().to_string()]));
         b.data(gate.clone()).job(hold).start().await.unwrap()
     };
     let b = start_b().await;
@@ -173,4 +174,45 @@ async fn an_idle_node_writes_only_its_first_report() {
     mesh.shutdown(Duration::ZERO).await;
     let reports = file.query_row("SELECT count(*) FROM node_reports", [], |row| row.get(0));
     assert_eq!(reports, Ok(0));
+}
+
+#[actix::test]
+async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_its_peer() {
+    let folder = meshwork_test_support::folder_in_memory();
+    let good = node("good", &folder).poll_interval(Duration::from_millis(400));
+    let good = good.start().await.unwrap();
+    // Its polls win nearly every race.
+    let broken = node("broken", &folder).poll_interval(Duration::from_millis(10));
+    let broken = broken.protocol_period(Duration::from_millis(100)).start().await.unwrap();
+    eventually("the ring has both nodes", async || broken.hash_ring().len() == 2).await;
+    // Too few failures for a quarantine.
+    for _ in 0..2 {
+        let job = Enqueue::new(&Save).queue("files").max_attempts(3);
+        let ticket = broken.enqueue(job).await.unwrap();
+        assert!(good.outcome(&ticket).await.unwrap().succeeded().is_some());
+    }
+    tokio::join!(good.shutdown(Duration::ZERO), broken.shutdown(Duration::ZERO));
+}
+
+#[actix::test]
+async fn nodes_without_seeds_share_the_ring_and_the_long_jobs_of_one() {
+    let (folder, gate) = (meshwork_test_support::folder_in_memory(), Gate::default());
+    let mut nodes = Vec::new();
+    for id in ["a", "b", "c"] {
+        nodes.push(node(id, &folder).data(gate.clone()).job(hold).start().await.unwrap());
+    }
+    let tickets = nodes[0].enqueue_all((0..6).map(|_| Enqueue::new(&Hold))).await.unwrap();
+    eventually("all six jobs run", async || gate.receiver_count() == 6).await;
+    for node in &nodes {
+        eventually("the ring has all nodes", async || node.hash_ring().len() == 3).await;
+        assert_eq!(node.members().present().count(), 1);
+    }
+    gate.send_replace(true);
+    for ticket in &tickets {
+        assert!(nodes[1].outcome(ticket).await.unwrap().succeeded().is_some());
+    }
+    while let Some(node) = nodes.pop() {
+        eventually("the ring shrinks", async || node.hash_ring().len() == nodes.len() + 1).await;
+        node.shutdown(Duration::ZERO).await;
+    }
 }

@@ -4,7 +4,8 @@
 //!
 //! It receives its own timer, [`MembershipChanged`] from the membership store, [`RegisterAgain`]
 //! from the overseer, [`JobCancelled`] from the gossip socket and the result collector, and
-//! [`RequestFailed`] from the deque owner and the stealer.
+//! [`RequestFailed`] from the deque owner and the stealer. The actors that use the network send it
+//! [`LinkObserved`].
 //!
 //! It sends:
 //!
@@ -12,6 +13,8 @@
 //! - [`AuditClaims`] and [`PushSorted`] to the deque owner;
 //! - [`JobEvent`] to the result collector;
 //! - [`Nudged`] to the deque owner, and nudges to peers, when it has requeued jobs;
+//! - [`LinksChanged`] to the ring keeper and the deque owner;
+//! - [`LeasesListed`] to the membership store;
 //! - [`NodeNotice`] to the overseer;
 //! - [`CancelClaims`], [`AuditClaims`] and [`DisownClaims`] to the executor;
 //! - [`CancelClaims`] and [`AuditClaims`] to the host of actors;
@@ -35,13 +38,17 @@ use meshwork_protocol::store::{
     ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Reaped, Register, Release, Renew, StoreError,
 };
 use meshwork_protocol::time::Instant;
+use meshwork_protocol::wire::datagram::Body;
 
 use crate::jobs::messages::{
     AuditClaims, CancelAll, CancelClaims, ClearDeque, DisownClaims, ForgetSteals, JobEvent,
     PushSorted, RequestFailed,
 };
 use crate::membership::hints::Hints;
-use crate::membership::messages::{GenerationChanged, JobCancelled, MembershipChanged, Nudged};
+use crate::membership::messages::{
+    GenerationChanged, JobCancelled, LeasesListed, LinkObserved, LinksChanged, MembershipChanged,
+    Nudged,
+};
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::identity::{Identity, Lease};
 use crate::runtime::load_cell::LoadCell;
@@ -75,12 +82,16 @@ pub struct Recipients {
     pub forget: Recipient<ForgetSteals>,
     /// `MembershipStore`.
     pub generation: Recipient<GenerationChanged>,
+    /// `MembershipStore`.
+    pub listed: Recipient<LeasesListed>,
     /// `Overseer`.
     pub notices: Recipient<NodeNotice>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvent>,
     /// `DequeOwner`.
     pub nudged: Recipient<Nudged>,
+    /// `RingKeeper` and `DequeOwner`.
+    pub links: [Recipient<LinksChanged>; 2],
     /// Other nodes.
     pub hints: Hints,
 }
@@ -216,6 +227,7 @@ impl LeaseKeeper {
         self.setup.metrics.leases_reaped.increment();
         self.setup.metrics.jobs_requeued.add(buffered.len() + interrupted.len());
         self.setup.metrics.jobs_failed.add(dead.len());
+        self.setup.metrics.add_interrupted(interrupted.iter().chain(&dead));
         tracing::warn!(
             %from,
             buffered = buffered.len(),
@@ -290,8 +302,17 @@ impl Carrier for LeaseKeeper {
                 let handlers = identity.handlers.clone();
                 // It is this process that lost its last lease.
                 let (ended, process) = (false, identity.process.clone());
-                let register =
-                    Register { node, at_least, gossip, over, ended, process, slots, handlers };
+                let register = Register {
+                    node,
+                    at_least,
+                    gossip,
+                    over,
+                    ended,
+                    process,
+                    slots,
+                    handlers,
+                    term: Some(self.driver.machine().term()),
+                };
                 Self::when(ctx, store.register.call(register), Input::Registered);
             }
             Effect::GenerationChanged(generation) => {
@@ -299,7 +320,8 @@ impl Carrier for LeaseKeeper {
                 self.recipients.generation.do_send(GenerationChanged(generation));
             }
             Effect::Yield { to: by } => self.recipients.notices.do_send(NodeNotice::Fenced { by }),
-            Effect::Requeued { by, jobs, dead } => {
+            Effect::Requeued { by, jobs, begun, dead } => {
+                metrics.add_interrupted(jobs.iter().rev().take(begun).chain(&dead));
                 metrics.jobs_requeued.add(jobs.len());
                 metrics.jobs_failed.add(dead.len());
                 tracing::warn!(
@@ -333,6 +355,17 @@ impl Carrier for LeaseKeeper {
                 self.recipients.nudged.do_send(Nudged(nudge));
             }
             Effect::Nudge(node, nudge) => self.recipients.hints.send(&node, nudge.to_peer()),
+            Effect::Links(links) => {
+                tracing::debug!(
+                    ?links,
+                    "the nodes that are reached only through the store have changed"
+                );
+                identity.set_links(links.clone());
+                self.recipients.links.iter().for_each(|it| it.do_send(LinksChanged(links.clone())));
+            }
+            Effect::ReportLink(node, report) => {
+                self.recipients.hints.send(&node, Body::Unlinked(report));
+            }
             Effect::Reaped { from, reaped } => self.tell_reaped(from, reaped),
             Effect::ListClaims { generation, sent_at } => self.audit(generation, sent_at, ctx),
             Effect::Interrupt(ended) => {
@@ -396,6 +429,14 @@ impl Handler<JobCancelled> for LeaseKeeper {
     }
 }
 
+impl Handler<LinkObserved> for LeaseKeeper {
+    type Result = ();
+
+    fn handle(&mut self, LinkObserved(observation): LinkObserved, ctx: &mut Self::Context) {
+        self.input(Input::Link(observation), ctx);
+    }
+}
+
 impl Handler<RequestFailed> for LeaseKeeper {
     type Result = ();
 
@@ -418,6 +459,8 @@ impl Handler<Answered> for LeaseKeeper {
     fn handle(&mut self, Answered(input): Answered, ctx: &mut Self::Context) {
         self.check_store(&input);
         if let Input::Leases(Ok(leases)) = &input {
+            let addresses = leases.iter().filter_map(|row| Some((row.owner.clone(), row.gossip?)));
+            self.recipients.listed.do_send(LeasesListed(addresses.collect()));
             let processes =
                 leases.iter().filter_map(|row| Some((&row.owner, row.process.as_ref()?)));
             self.processes =

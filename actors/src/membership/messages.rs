@@ -4,18 +4,21 @@
 //! They are defined here so that no two actors import each other.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use meshwork_protocol::id::{Generation, JobId, NodeId};
+use meshwork_protocol::hint::Hint;
+use meshwork_protocol::id::{Generation, JobId, NodeId, Owner};
 use meshwork_protocol::jobs::nudge::Nudge;
+use meshwork_protocol::links::{Links, Observation};
 use meshwork_protocol::load::LoadReport;
 use meshwork_protocol::membership::members::{DialError, Target};
 use meshwork_protocol::membership::{Changed, Heard, MembershipEvent, MembershipSnapshot, Verdict};
 use meshwork_protocol::survey::Survey;
 use meshwork_protocol::tags::Tags;
 use meshwork_protocol::transport::keyring::Keyring;
-use meshwork_protocol::wire::datagram::{Addressee, Datagram, Sender};
+use meshwork_protocol::wire::datagram::{Addressee, Body, Datagram, Sender};
 use meshwork_protocol::wire::stream::{Request, Response};
 
 use crate::runtime::subscribers::{Delivery, Subscribe};
@@ -123,6 +126,11 @@ pub struct AnnounceLeave;
 #[rtype(result = "()")]
 pub struct JoinSeeds(pub Vec<String>);
 
+/// The current leases with their gossip addresses, for `MembershipStore`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LeasesListed(pub Vec<(Owner, SocketAddr)>);
+
 /// Leaves the mesh, for `MembershipStore`: the own record becomes Left, and some members are told.
 /// Answered when they were.
 #[derive(Message)]
@@ -187,6 +195,46 @@ pub struct JobCancelled;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct EndedElsewhere {
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+}
+
+/// An observation about the link to a peer, for `LeaseKeeper`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LinkObserved(pub Observation);
+
+/// The unlinked nodes have changed.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LinksChanged(pub Arc<Links>);
+
+/// A request to `Relay` to send a hint through the store.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub enum RelayHint {
+    /// The body of a datagram that would not reach this node.
+    Body(NodeId, Body),
+    /// A hint for one process, or for all nodes.
+    Hint(Option<NodeId>, Hint),
+}
+
+/// A hint that has come through the store, for `GossipSocket` to forward like a datagram.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Relayed {
+    /// The sending node or client.
+    pub from: NodeId,
+    /// The hint.
+    pub body: Body,
+}
+
+/// Another process awaits jobs, for `ResultCollector`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Watched {
+    /// The waiting node or client.
+    pub by: NodeId,
     /// The jobs.
     pub jobs: Vec<JobId>,
 }

@@ -20,13 +20,16 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
-use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
+use meshwork_protocol::store::roster::{ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::stuck::FindStuck;
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -150,6 +153,8 @@ store_handle! {
     mailbox: ReadMailbox,
     peek_signals: PeekSignals,
     kin: ReadKin,
+    step_times: ReadStepTimes,
+    ties: ReadTies,
     transfer: Transfer,
     retake: Retake,
     release: Release,
@@ -174,6 +179,8 @@ store_handle! {
     claims_of: ClaimsOf,
     readopt: Readopt,
     lookup: Lookup,
+    send_hints: SendHints,
+    swap_parcels: SwapParcels,
     cancel: Cancel,
     count: CountJobs,
     read_census: ReadCensus,

@@ -4,8 +4,11 @@
 //! adds its figures to the current rollup of each ring by compare-and-swap. A new rollup replaces the
 //! oldest, so the history has a fixed number of rows and needs no pruning.
 
+mod handlers;
+pub mod limits;
 mod period;
 mod rollup;
+mod selection;
 mod slowdown;
 #[cfg(test)]
 mod tests;
@@ -13,4 +16,5 @@ mod view;
 
 pub use period::{Period, WRITE_EVERY_MS};
 pub use rollup::{Figures, Mark, MarkKind, Rollup, Table};
-pub use view::{History, Selection};
+pub use selection::Selection;
+pub use view::History;

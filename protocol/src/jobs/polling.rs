@@ -195,7 +195,7 @@ impl Poller {
             }
             Notice::Listening(is_listening) => self.is_unannounced = !is_listening,
             Notice::Message { .. } => self.reported(now, Nudge::now(i16::MIN)),
-            Notice::Mail { .. } => {}
+            Notice::Mail { .. } | Notice::Hint(..) => {}
         }
     }
 
@@ -254,6 +254,13 @@ impl Poller {
     pub(crate) fn take_news(&mut self) -> News {
         self.empty = self.empty.filter(|_| self.news.is_none());
         self.news.take().unwrap_or_default()
+    }
+
+    /// Keeps the report of a due job for the next claim, or for a wake if the node has no room.
+    pub(crate) fn keep_report(&mut self, news: News) {
+        if news.has_job {
+            self.changed(None).has_job = true;
+        }
     }
 
     /// The node has no room for a claim that is due.

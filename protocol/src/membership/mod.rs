@@ -13,6 +13,7 @@
 
 pub mod config;
 pub mod detector;
+mod discovery;
 pub mod dissemination;
 mod event;
 pub mod hash_ring;
@@ -21,6 +22,7 @@ pub mod members;
 mod messages;
 pub mod parts;
 pub mod records;
+pub mod ring_members;
 pub mod round_trip;
 pub mod suspicion;
 mod sync;

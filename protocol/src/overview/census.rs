@@ -10,7 +10,7 @@ use super::attention::Attention;
 use super::count::Findings;
 use super::figures::{QueueOverview, Workload};
 use crate::history::{Rollup, Table};
-use crate::id::QueueName;
+use crate::id::{JobId, QueueName};
 use crate::store::census::{CensusRow, ClaimCensus};
 
 /// The most queues in a census. This keeps the shared row to about 200 KB.
@@ -28,6 +28,12 @@ const LIFETIME_PER_COST: u32 = 150;
 /// A cheaper census still lasts this long, because each one costs two commits.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
 
+/// A costlier census still ends after this long, so that problems show within a minute.
+const LIFETIME_PROMPT: Duration = Duration::from_secs(20);
+
+/// Even for that, counting uses at most 4 % of the store's time.
+const LIFETIME_PER_COST_MIN: u32 = 25;
+
 /// Older counts would be of little use to an alert or an autoscaler.
 const LIFETIME_MAX: Duration = Duration::from_secs(120);
 
@@ -36,6 +42,9 @@ pub const CLAIM_MS: u64 = 10_000;
 
 /// Once a census has been expired for this long, a caller waits for the next one.
 const OUTDATED_MS: u64 = 5_000;
+
+/// An unwatched mesh counts once a minute. A census that expired twice as long ago is from before a downtime.
+pub const ABANDONED_MS: u64 = 120_000;
 
 /// How many counts in a row the changes through one node can force.
 pub const FORCED_BURST: u64 = 10;
@@ -66,6 +75,15 @@ pub struct Census {
     /// The number of actors that were found with an unreadable state.
     #[serde(default)]
     pub unreadable_actors: u64,
+    /// The singletons without a node, each with its fencing token and the time when that was first seen.
+    #[serde(default)]
+    pub absent: BTreeMap<String, (u64, u64)>,
+    /// The jobs that hold up their serial keys, each with the time when that was first seen.
+    #[serde(default)]
+    pub blockers: Vec<(JobId, u64)>,
+    /// Since when each queue has had due jobs that no item explains. It is `None` if the counter was an
+    /// older node, which does not look for stuck work.
+    pub backlogs: Option<BTreeMap<QueueName, u64>>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
     /// The age of the oldest snapshot.
@@ -104,7 +122,12 @@ impl Census {
         let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
         let has_old_snapshot = findings.oldest_snapshot_ms >= Some(SNAPSHOT_COSTLY_MS);
         let cost = if has_old_snapshot { took } else { took.min(cost_max) };
-        let lifetime = (cost * LIFETIME_PER_COST).clamp(LIFETIME_MIN, LIFETIME_MAX);
+        let prompt = if has_old_snapshot {
+            LIFETIME_MAX
+        } else {
+            LIFETIME_PROMPT.max(cost * LIFETIME_PER_COST_MIN)
+        };
+        let lifetime = (cost * LIFETIME_PER_COST).min(prompt).clamp(LIFETIME_MIN, LIFETIME_MAX);
         queues.sort_by_key(rank);
         let labels = labels(&queues, previous_labels);
         queues.sort_by_cached_key(|row| labels.binary_search(&row.queue).is_err());
@@ -120,6 +143,9 @@ impl Census {
             labels,
             attention,
             unreadable_actors: findings.unreadable_actors,
+            absent: findings.absent,
+            blockers: Vec::new(),
+            backlogs: Some(BTreeMap::new()),
             size_bytes: findings.size_bytes,
             oldest_snapshot_ms: findings.oldest_snapshot_ms,
             due: Some(findings.due),
@@ -127,11 +153,13 @@ impl Census {
         }
     }
 
-    /// Returns the backlog as an addition to the history.
+    /// Returns the backlog as an addition to the history, unless the count is outdated.
     pub(super) fn backlog(&self, now_ms: u64) -> Option<Rollup> {
         let mut rollup = Rollup::default();
         (rollup.at_ms, rollup.is_counted) = (now_ms, true);
-        for (handler, queue, jobs) in self.due.as_ref()?.iter() {
+        for (handler, queue, jobs) in
+            self.due.as_ref().filter(|_| !self.is_outdated(now_ms))?.iter()
+        {
             rollup.queues.update(handler, queue, |it| it.due += jobs);
         }
         Some(rollup)
@@ -143,9 +171,11 @@ impl Census {
     }
 
     /// Returns `true` if this census should replace `held`. A slow counter may have overwritten a
-    /// newer census, but one from the future means that the clock was set back.
+    /// newer census, but one from the future means that the clock was set back. An older node's census
+    /// would make the items about stuck work vanish.
     pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
-        self.counted_ms >= held.counted_ms || held.counted_ms > now_ms
+        (self.backlogs.is_some() || held.backlogs.is_none())
+            && (self.counted_ms >= held.counted_ms || held.counted_ms > now_ms)
     }
 }
 

@@ -11,7 +11,11 @@ pub mod compose;
 pub mod count;
 mod figures;
 mod holds;
+pub mod limits;
+pub mod linking;
 pub mod sample;
+pub mod stalls;
+pub mod stuck;
 mod sum;
 #[cfg(test)]
 mod tests;

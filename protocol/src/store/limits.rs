@@ -180,6 +180,12 @@ pub const CHILDREN_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of entries of a mailbox that an operator is shown.
 pub const LISTED_MAIL_MAX: usize = 100;
 
+/// The entries of a mailbox that a trace covers: all children, and the signals and compensations of a run.
+pub const TRACED_MAIL_MAX: usize = CHILDREN_MAX + 4 * STEPS_MAX;
+
+/// The children on one page of a trace, which fit on a screen.
+pub const TRACED_CHILDREN_MAX: usize = 20;
+
 /// How often a wait is polled while concurrent steps keep its job from being suspended.
 pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 
@@ -191,6 +197,18 @@ pub const CHILD_ERRORS_CHARS: usize = 32_768;
 
 /// The characters of its error that each child keeps, however many children there are.
 pub const CHILD_ERROR_CHARS_MIN: usize = 256;
+
+/// The size at which a batch of parcels is full. It delays other requests no more than one large job.
+pub const SWAP_BYTES: usize = 1 << 20;
+
+/// What a parcel counts for besides its payload, so that a batch has at most 1,024.
+pub const STORED_PARCEL_OVERHEAD: usize = 1 << 10;
+
+/// The age at which a sender takes its parcel back. A live receiver has polled at least twice by then.
+pub const PARCEL_RETURN_MS: u64 = 3_000;
+
+/// The age at which any node deletes a parcel, because both its sender and its receiver are gone.
+pub const PARCEL_KEPT_MS: u64 = 60_000;
 
 /// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
 pub const MAIL_NOTICES_MAX: usize = 256;
@@ -249,6 +267,13 @@ pub const TIMERS_MAX: usize = 64;
 
 /// The maximum number of timers that a turn reads. Version 0.1.2 left its voided timers in the store.
 pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
+
+/// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
+pub const LISTED_MESSAGES_MAX: usize = 20;
+
+/// How far an enqueuer's clock may be ahead before a search by interval can miss jobs. Such a search also reads
+/// the jobs of this much time after its interval.
+pub const ACCEPTANCE_SKEW_MAX_MS: u64 = 10_000;
 
 /// The time after which a due timer is claimed again, if earlier messages were in its way. The turn that
 /// finishes them fires it, so this only covers a message that ends otherwise.

@@ -349,6 +349,8 @@ pub struct Register {
     /// What it runs: the jobs that it can claim. Put on record under its digest, for other nodes to
     /// read.
     pub handlers: HandlerSet,
+    /// The term of the lease, which other nodes wait out even if their own is shorter.
+    pub term: Option<Duration>,
 }
 
 impl Request for Register {
@@ -363,6 +365,8 @@ pub struct Registered {
     pub generation: Generation,
     /// The jobs that earlier runs of the node still held, and that were requeued.
     pub requeued: Vec<JobId>,
+    /// How many of the requeued jobs had begun. They are the last ones.
+    pub begun: usize,
     /// The jobs that earlier runs of the node had started, and that are now dead because they have
     /// no attempts left or were interrupted too many times.
     pub dead: Vec<JobId>,
@@ -437,6 +441,10 @@ pub struct LeaseRow {
     pub gossip: Option<SocketAddr>,
     /// Names its process, to those on its machine.
     pub process: Option<String>,
+    /// The digest of its handlers and queues.
+    pub handlers: HandlersDigest,
+    /// The holder's term. That of a node of 0.1.2 is unknown until the node has reported.
+    pub term: Option<Duration>,
 }
 
 /// Ends the lease of a generation that was seen not to renew: reaped if `renewals` is still the same,
@@ -657,6 +665,16 @@ impl Counts {
 pub struct NextDue {
     /// The node.
     pub node: NodeId,
+    /// Whether to include work that the store has deferred, such as jobs enqueued through SQL. A store
+    /// that does not know yet whose jobs those are reports them as due now.
+    pub is_thorough: bool,
+}
+
+impl NextDue {
+    /// Returns the request of a regular poll.
+    pub fn of(node: NodeId) -> Self {
+        Self { node, is_thorough: false }
+    }
 }
 
 impl Request for NextDue {

@@ -4,7 +4,8 @@ use std::io::{self, Read};
 use std::process::ExitCode;
 
 use clap::Args;
-use meshwork::{ActorVersion, Tenant};
+use meshwork::Tenant;
+use meshwork::durable_actors::ActorVersion;
 use meshwork_actors::admin::Admin;
 use meshwork_protocol::store::limits::STATE_BYTES_MAX;
 use meshwork_protocol::store::mesh_limits::excerpt;
@@ -99,7 +100,7 @@ async fn change(admin: Admin<'_>, args: &ActorArgs, expected: ActorVersion) -> F
         admin.delete_actor(tenant, address, expected).await?;
         (ActorVersion::NONE, format!("actor {address:?} was deleted"))
     };
-    admin.mark(version != expected, &done).await;
+    admin.mark_job(version != expected, &done).await;
     Ok(match version {
         _ if args.store.json => json!({ "version": version }).to_string(),
         _ if version == expected => format!("actor {address:?} has no state"),

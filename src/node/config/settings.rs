@@ -39,7 +39,7 @@ pub(super) const NONE: &str = "none";
 /// # Examples
 ///
 /// ```
-/// let slots = meshwork::Setting::all().iter().find(|setting| setting.key() == "slots").unwrap();
+/// let slots = meshwork::setup::Setting::all().iter().find(|setting| setting.key() == "slots").unwrap();
 /// assert_eq!(slots.variable(), "MESHWORK_SLOTS");
 /// ```
 #[derive(Debug)]
@@ -536,10 +536,10 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "id",
         Field::Name(|c| &mut c.id),
-        "The node's name, which must be unique in its mesh. Reuse the same name when the node \
-         restarts.",
+        "The node's name, which must be unique in its mesh. Leave it unset for identical \
+         replicas. Without it, `meshwork node` also defaults to a free port.",
     )
-    .by_default("none (required)"),
+    .by_default("the host name with a random suffix"),
     Setting::new(
         "mesh_name",
         Field::Text(|c| &mut c.mesh_name),
@@ -568,6 +568,12 @@ static SETTINGS: &[Setting] = &[
         "How long a request waits for a slow, unavailable or locked database before it fails. The \
          wait is capped at a third of `lease_term`. A higher value rides out longer outages but \
          reports errors later.",
+    ),
+    Setting::new(
+        "store_wait",
+        Field::Time(|c| &mut c.store_wait, Duration::ZERO..=DAY),
+        "How long a starting node waits for a PostgreSQL server that is unreachable or starting. A \
+         rejected login fails at once.",
     ),
     #[cfg(feature = "postgres")]
     Setting::new(
@@ -651,7 +657,7 @@ static SETTINGS: &[Setting] = &[
         "seeds",
         Field::Seeds(|c| &mut c.seeds),
         "The gossip addresses of nodes through which to join the mesh. Two or three long-lived \
-         nodes are enough. Unreachable seeds are retried.",
+         nodes are enough. Unreachable seeds are retried. Nodes with a key need none.",
     )
     .or("seed"),
     Setting::new(
@@ -756,7 +762,7 @@ static SETTINGS: &[Setting] = &[
         "lease_term",
         Field::Time(|c| &mut c.lease_term, Duration::from_millis(100)..=DAY),
         "How long a node's lease stays valid after each renewal (the lease TTL). The jobs of a \
-         dead node wait up to this long, and the value must be the same on every node. The lease \
+         dead node wait up to this long. Nodes link only if they have the same value. The lease \
          is renewed with one write every third of the term. A shorter term recovers jobs sooner \
          but tolerates only shorter store outages.",
     ),

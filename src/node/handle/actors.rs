@@ -26,7 +26,7 @@ impl Mesh {
     ///
     /// ```
     /// # async fn run(mesh: meshwork::Mesh) -> Result<(), meshwork::StoreError> {
-    /// let (query, mut cursor) = (meshwork::ActorQuery::new().name("account"), None);
+    /// let (query, mut cursor) = (meshwork::durable_actors::ActorQuery::new().name("account"), None);
     /// loop {
     ///     let page = mesh.actors(&query, cursor, 100).await?;
     ///     for actor in page.actors {
@@ -164,6 +164,8 @@ impl Mesh {
 
     /// Forgets the crashes and failures of a singleton, which ends its halt or backoff. Returns `false` if it
     /// had none or is unknown. A singleton that is running is not interrupted.
+    ///
+    /// If the singleton only lacks a node, this dismisses the warning about that and returns `true`.
     ///
     /// # Errors
     /// Returns [`StoreError`] if a store request fails. It is safe to call again.

@@ -17,8 +17,8 @@ use meshwork_actors::jobs::batch::{Batch, Tickets};
 use meshwork_actors::jobs::deque_owner::DequeOwner;
 use meshwork_actors::jobs::enqueue::{Enqueue, EnqueueError, Job, Ticket};
 use meshwork_actors::jobs::messages::{
-    Await, AwaitWithin, JobDelivery, OutcomeError, PauseStealer, ReadDepths, ReadQuarantined,
-    ReadUnserved, SubscribeJobs,
+    Await, AwaitWithin, JobDelivery, OutcomeError, PauseStarts, PauseStealer, ReadDepths,
+    ReadQuarantined, ReadUnserved, SubscribeJobs,
 };
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
@@ -62,6 +62,7 @@ use crate::node::handle::sample::Sample;
 use crate::node::lifecycle::drain::End;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::launch::Started;
+use crate::node::lifecycle::pause::Pause;
 use crate::node::lifecycle::remote_drain::{DrainWatch, RemoteDrain};
 use crate::node::lifecycle::shutdown::{Shutdown, ShutdownReport};
 use crate::node::lifecycle::{join, serve};
@@ -74,6 +75,7 @@ use crate::node::schedules::{
 use crate::node::tasks::history::Recorder;
 use crate::node::tasks::{progress, report, retention};
 use crate::outcome::Outcome;
+use crate::wiring::placement::Own;
 use crate::wiring::record::WiringRecord;
 
 /// Membership events that wait for a reader of [`Mesh::events`]; one that is slower gets a fresh
@@ -122,12 +124,16 @@ struct Inner {
     history: Arc<Recorder>,
     enqueuer: Enqueuer,
     stored_calls: broadcast::Sender<JobId>,
+    /// Has one clone for each caller that awaits an outcome.
+    callers: Arc<()>,
     seeds: usize,
     /// Weak, for a value may hold this handle.
     late: Weak<LateData>,
     started: Instant,
     /// `control`, `work`, then those of handlers.
     arbiters: Vec<(String, ArbiterHandle)>,
+    /// Keeps the connections that handlers have opened alive after a graceful shutdown.
+    _handler_arbiters: Arc<Own>,
     drain_limit: Duration,
     exposure: Exposure,
     /// Set right after the handle is created.
@@ -149,6 +155,7 @@ pub(crate) struct Instruments {
 }
 
 struct Handles {
+    pause_starts: Recipient<PauseStarts>,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -182,6 +189,7 @@ impl Mesh {
         let requested = shutdown.subscribe();
         let (stopped_sender, stopped) = watch::channel(None);
         let named = arbiters.unblocked();
+        let handler_arbiters = arbiters.of_handlers.clone();
         let pruner = watch::Sender::new(started.pruner);
         #[cfg(feature = "metrics")]
         let instruments = {
@@ -189,15 +197,15 @@ impl Mesh {
             let actors = actors.map(|actor| (actor.name(), actor.turns())).collect();
             Instruments { actors, pruner: pruner.subscribe(), handlers: identity.handlers.clone() }
         };
-        let (me, table, metrics) =
-            (identity.node.clone(), wired.table.clone(), wired.metrics.clone());
+        let (me, table, metrics) = (identity.clone(), wired.table.clone(), wired.metrics.clone());
         let overviews = Overviews::new(store.clone(), move || {
             let table = table.load();
-            let members = table.members.iter();
+            let links = me.links();
+            let members = table.members.iter().filter(|it| !links.is_unlinked(&it.id));
             let members = members.map(|it| (it.id.clone(), (it.state, Some(it.generation))));
             let unanswered_ms =
                 metrics.unanswered().map_or(0, |at| at.elapsed().as_millis() as u64);
-            Viewpoint { node: Some(me.clone()), members: members.collect(), unanswered_ms }
+            Viewpoint { node: Some(me.node.clone()), members: members.collect(), unanswered_ms }
         });
         let history = Recorder::new(identity.node.clone(), store.clone(), wired.metrics.clone());
         let record = history.clone().run(overviews.clone(), wired.ring.clone());
@@ -234,7 +242,7 @@ impl Mesh {
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
-        let shutdown = Shutdown { requested: shutdown, stopped };
+        let shutdown = Shutdown { requested: shutdown, announced: started.announced, stopped };
         let remote_drain = RemoteDrain::new(wired.drain_requested);
         actix_rt::spawn(remote_drain.clone().obey(shutdown.clone(), drain_limit));
         let enqueuer = wired.enqueuer;
@@ -249,6 +257,7 @@ impl Mesh {
         });
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
+            pause_starts: wired.pause_starts,
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -283,9 +292,11 @@ impl Mesh {
             enqueuer,
             stored_calls: broadcast::Sender::new(EVENTS_WAITING),
             seeds,
+            callers: Arc::default(),
             late: started.late,
             started: Clock.now(),
             arbiters: named,
+            _handler_arbiters: handler_arbiters,
             drain_limit,
             exposure: started.exposure,
             #[cfg(feature = "periodic")]
@@ -339,6 +350,10 @@ impl Mesh {
         }
     }
 
+    pub(super) fn is_unlinked_from(&self, node: &NodeId) -> bool {
+        self.0.identity.links().is_unlinked(node)
+    }
+
     /// For what asks it beside the node.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
@@ -357,7 +372,7 @@ impl Mesh {
         &self.0.enqueuer
     }
 
-    /// Announces the stored messages that callers await, so that a `TestMesh` can run them.
+    /// Announces the stored jobs and messages that callers await, so that a `TestMesh` can run them.
     pub(crate) fn stored_calls(&self) -> &broadcast::Sender<JobId> {
         &self.0.stored_calls
     }
@@ -604,6 +619,7 @@ impl Mesh {
         ticket: &Ticket<J>,
     ) -> Result<Outcome<J::Output>, OutcomeError> {
         crate::durable::calls::may_await()?;
+        let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes.send(Await(ticket.id())).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.try_into()
     }
@@ -637,6 +653,7 @@ impl Mesh {
         limit: Duration,
     ) -> Result<Option<Outcome<J::Output>>, OutcomeError> {
         crate::durable::calls::may_await()?;
+        let _waiting = self.0.callers.clone();
         let recorded = self.0.wired.outcomes_within.send(AwaitWithin(ticket.id(), limit)).await;
         recorded.unwrap_or(Err(OutcomeError::Stopped))?.map(TryInto::try_into).transpose()
     }
@@ -784,8 +801,11 @@ impl Mesh {
     ///
     /// # Examples
     ///
+    /// Prefer [`search`](Self::search), which has more filters and which a `Client` has too.
+    ///
     /// ```
-    /// use meshwork::{JobFilter, JobState, Mesh, StoreError};
+    /// use meshwork::admin::{JobFilter, JobState};
+    /// use meshwork::{Mesh, StoreError};
     ///
     /// /// Requeues all dead jobs and returns their number.
     /// async fn retry_dead_jobs(mesh: &Mesh) -> Result<usize, StoreError> {
@@ -947,11 +967,15 @@ impl Mesh {
     }
 
     /// Returns a snapshot of the mesh's members as this node sees them.
+    ///
+    /// This is the view of gossip. A node that shares only the store with this one is missing, or shows
+    /// as dead after a partition. [`nodes`](Self::nodes) lists every node.
     pub fn members(&self) -> Arc<MemberTable> {
         self.0.wired.table.load_full()
     }
 
-    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes.
+    /// Returns a snapshot of the consistent hash ring, which maps job keys to nodes. It includes the
+    /// nodes that this one reaches only through the store.
     pub fn hash_ring(&self) -> Arc<HashRing> {
         self.0.wired.ring.load_full()
     }
@@ -1033,7 +1057,8 @@ impl Mesh {
     /// # Examples
     ///
     /// ```
-    /// # use meshwork::{Await, prelude::*};
+    /// # use meshwork::messages::Await;
+    /// # use meshwork::prelude::*;
     /// # async fn run<J: Job>(mesh: Mesh, ticket: Ticket<J>) -> Result<(), Box<dyn std::error::Error>> {
     /// let recorded = mesh.outcomes().send(Await(ticket.id())).await??;
     /// let outcome = Outcome::<J::Output>::try_from(recorded)?;
@@ -1118,16 +1143,17 @@ impl Mesh {
     ///
     /// The node is ready if all of these conditions hold:
     ///
-    /// - It has joined its mesh, or has no seeds other than itself.
     /// - Its store responds within 2 s, and its lease is valid.
     /// - It is not shutting down, and the thread that accepts jobs responds within 2 s.
     ///
-    /// A node that later loses contact with all other members stays ready, because it may be the
-    /// last working node. The report mentions the isolation.
+    /// A node that reaches no other node is ready, because it works through the store. The report
+    /// describes its links.
     pub async fn readiness(&self) -> HealthReport {
         let mut seeding = self.0.wired.seeding.borrow().clone();
         seeding.joining.joined |= self.members().members.len() > 1;
-        let mesh = health::membership(self.health().is_isolated, &seeding, self.0.seeds);
+        let has_unlinked = !self.0.identity.links().is_complete();
+        let mesh =
+            health::membership(self.health().is_isolated, has_unlinked, &seeding, self.0.seeds);
         let Inner { store, identity, arbiters, shutdown, .. } = &*self.0;
         health::readiness(mesh, store, identity, &arbiters[1].1, shutdown).await
     }
@@ -1157,12 +1183,20 @@ impl Mesh {
     /// Disable the server's own signal handling. Otherwise the server may stop the actix `System`
     /// first, which aborts every running handler.
     ///
+    /// Stopping an actix-web server closes the pooled connections that its requests have opened. With such
+    /// a server, or in an actix `System`, the node therefore stops starting jobs and lets the running ones
+    /// finish before it calls `stop`. That pause ends after three quarters of `deadline`, or when a caller
+    /// awaits an outcome. [`AppRuntime::enter`](crate::AppRuntime::enter) covers those cases too.
+    ///
     /// Returns the server's output, or `None` if the server did not finish in time, together with
     /// the shutdown report.
     ///
     /// # Errors
     ///
-    /// Returns an I/O error if the signal handlers cannot be installed. In that case `server` has
+    /// Returns an error if a failure has stopped the node, after stopping the server. Return it from
+    /// `main`, so that a supervisor restarts the process. [`stopped`](Self::stopped) has the reason.
+    ///
+    /// Also returns an error if the signal handlers cannot be installed. In that case `server` has
     /// not been polled and the node keeps running.
     ///
     /// # Examples
@@ -1188,7 +1222,9 @@ impl Mesh {
         S: Future,
         F: Future,
     {
-        serve::serve(&self.0.shutdown, self.watch_drain(), server, stop, deadline).await
+        let Inner { shutdown, wired, callers, .. } = &*self.0;
+        let pause = Pause { shutdown, executor: &wired.pause_starts, callers };
+        serve::serve(pause, self.watch_drain(), server, stop, deadline).await
     }
 
     pub(crate) fn watch_drain(&self) -> DrainWatch {
@@ -1200,6 +1236,9 @@ impl Mesh {
     /// The node stops accepting jobs, releases its unstarted jobs to the store, and waits for
     /// running handlers. It then gives up its lease, leaves the mesh and stops. Jobs that handlers
     /// [enqueue](crate::JobContext::enqueue) during this time are stored and run on other nodes.
+    ///
+    /// Connections that handlers have opened, and tasks that they have spawned, keep working until the last
+    /// clone of this handle is dropped.
     ///
     /// The shutdown continues even if the returned future is dropped after its first poll. If this
     /// is called more than once, the earliest deadline applies and every caller receives the same

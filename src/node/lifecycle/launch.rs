@@ -54,7 +54,7 @@ use crate::node::config::keys::Exposure;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::machines;
 use crate::node::lifecycle::registrations::{Registered, Registration, Registrations};
-use crate::node::lifecycle::start::{self, Opened, Ports};
+use crate::node::lifecycle::start::{self, Opened, Ports, Waiting};
 use crate::node::lifecycle::system;
 use crate::node::tasks::retention;
 #[cfg(target_os = "linux")]
@@ -68,6 +68,7 @@ use crate::wiring::singletons::{Definition, Singletons};
 /// The code and values that the embedding program supplies, as opposed to its settings.
 pub(crate) struct Program {
     pub(crate) placement: Placement,
+    pub(crate) waiting: Waiting,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) data: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
     pub(crate) handlers: Registrations,
@@ -88,6 +89,7 @@ impl Default for Program {
     fn default() -> Self {
         Self {
             placement: Placement::default(),
+            waiting: Waiting::default(),
             links: Arc::new(DirectLinks),
             data: HashMap::new(),
             handlers: Registrations::default(),
@@ -117,7 +119,9 @@ pub(crate) struct Runners {
 /// A node whose actors are running, before it has a handle.
 pub(crate) struct Started {
     pub(crate) late: Weak<LateData>,
-    /// By which it is told to shut down, and its handlers with it.
+    /// Notifies handlers of a shutdown.
+    pub(crate) announced: watch::Sender<Option<Instant>>,
+    /// Requests a shutdown.
     pub(crate) shutdown: watch::Sender<Option<Instant>>,
     /// Where handlers say how far they are.
     pub(crate) progress: Arc<ProgressBoard>,
@@ -179,7 +183,8 @@ pub(crate) async fn start_actors(
     program.data.insert(TypeId::of::<ProgressBoard>(), progress.clone());
     let late = Arc::<LateData>::default();
     program.data.insert(TypeId::of::<LateData>(), late.clone());
-    let (shutdown, requested) = watch::channel(None);
+    let shutdown = watch::Sender::new(None);
+    let (announced, requested) = watch::channel(None);
     program.data.insert(TypeId::of::<ShutdownRequested>(), Arc::new(ShutdownRequested(requested)));
     let Registered { handlers, here, all, known, max_attempts, limits, chunks, types, codecs } =
         program.handlers.register(&program.data, config.slots)?;
@@ -211,7 +216,7 @@ pub(crate) async fn start_actors(
     let has_actors = config.slots > 0 && !codecs.is_empty();
     let arbiters = Arbiters::new(&program.placement, has_actors).map_err(StartError::Arbiter)?;
     let (deaths, reports) = Deaths::new();
-    let opened = start::open(&config, &arbiters, &deaths, &checked.id).await;
+    let opened = start::open(&config, &arbiters, &deaths, &checked.id, &program.waiting).await;
     let Opened { handle: store, own: own_store, notices } = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -244,7 +249,7 @@ pub(crate) async fn start_actors(
             mesh,
             (advertised_gossip, &gossip.tcp),
             (here.clone(), slots, process.clone()),
-            connector.as_ref(),
+            (connector.as_ref(), &program.waiting),
             &config.store,
         );
         let (registered, at) = registered.await?;
@@ -287,6 +292,7 @@ pub(crate) async fn start_actors(
     );
     start::leave_out_itself(&mut config.seeds, advertised_gossip).await;
     let seeds = config.seeds.len();
+    let has_key = checked.keyring.sends_with().is_some();
     #[cfg(target_os = "linux")]
     let (client, registry) = passes
         .as_ref()
@@ -310,6 +316,7 @@ pub(crate) async fn start_actors(
             &identity,
             [advertised_gossip, advertised_steal],
             checked.tags,
+            has_key,
         ),
         jobs: machines::jobs(&config, &identity, leases, &host),
         host: host.clone(),
@@ -361,6 +368,7 @@ pub(crate) async fn start_actors(
     };
     let started = Started {
         late: Arc::downgrade(&late),
+        announced,
         shutdown,
         progress,
         reason,

@@ -1,5 +1,6 @@
 //! Requests a graceful shutdown and waits for the result. The task in [`drain`](super::drain) does the work.
 
+use std::io;
 use std::time::Duration;
 
 use meshwork_actors::runtime::clock::Clock;
@@ -10,8 +11,8 @@ use tokio::sync::watch;
 
 /// The result of [`Mesh::shutdown`](crate::Mesh::shutdown).
 ///
-/// All fields are `false` or zero if the node stopped for another reason before the shutdown
-/// completed.
+/// If the node stopped for another reason before the shutdown completed, [`fault`](Self::fault) is
+/// set and the other fields are `false` or zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShutdownReport {
@@ -22,11 +23,37 @@ pub struct ShutdownReport {
     /// `true` if the store recorded the end of the node's lease. Otherwise the node's remaining
     /// jobs are requeued when the lease expires.
     pub retired: bool,
+    /// The failure that stopped the node, or `None` after a graceful shutdown.
+    pub fault: Option<StopReason>,
+}
+
+impl ShutdownReport {
+    /// Turns a [`fault`](Self::fault) into an error. Return it from `main`, so that the process fails
+    /// and its supervisor restarts it.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error with the reason if a failure stopped the node. Jobs that were aborted at the
+    /// deadline are not a failure.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn run(mesh: meshwork::Mesh) -> std::io::Result<()> {
+    /// mesh.shutdown(mesh.drain_limit()).await.into_result()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn into_result(self) -> io::Result<Self> {
+        match &self.fault {
+            Some(reason) => Err(io::Error::other(format!("the node has stopped: {reason}"))),
+            None => Ok(self),
+        }
+    }
 }
 
 impl From<Report> for ShutdownReport {
     fn from(Report { finished, released, retired }: Report) -> Self {
-        Self { finished, released, retired }
+        Self { finished, released, retired, fault: None }
     }
 }
 
@@ -42,6 +69,8 @@ pub(crate) struct Stopped {
 pub(crate) struct Shutdown {
     /// The earliest deadline that any caller has requested for running handlers.
     pub(crate) requested: watch::Sender<Option<Instant>>,
+    /// The deadline as handlers and the readiness check see it. `serve` may set it before the request.
+    pub(crate) announced: watch::Sender<Option<Instant>>,
     pub(crate) stopped: watch::Receiver<Option<Stopped>>,
 }
 
@@ -50,8 +79,8 @@ impl Shutdown {
     pub(crate) async fn run(&self, deadline: Duration) -> ShutdownReport {
         self.request(deadline);
         let Stopped { reason, shutdown } = self.wait().await;
-        match reason {
-            StopReason::ShutDown | StopReason::Drained => {}
+        match &reason {
+            StopReason::ShutDown | StopReason::Drained => return shutdown.unwrap_or_default(),
             StopReason::SystemEnded => tracing::error!(
                 runbook = "docs/RUNBOOK.md#no-shutdown",
                 "the actix System stopped before the node was shut down; running handlers were \
@@ -64,7 +93,7 @@ impl Shutdown {
                 "graceful shutdown did not complete because the node stopped for another reason",
             ),
         }
-        shutdown.unwrap_or_default()
+        ShutdownReport { fault: Some(reason), ..shutdown.unwrap_or_default() }
     }
 
     /// Requests a shutdown without waiting for it.
@@ -77,6 +106,12 @@ impl Shutdown {
             }
             is_sooner
         });
+        self.announce(None);
+    }
+
+    /// Notifies handlers of the requested deadline, or else of the `expected` one.
+    pub(crate) fn announce(&self, expected: Option<Instant>) {
+        self.announced.send_modify(|it| *it = self.requested.borrow().or(expected));
     }
 
     /// Waits until the node has stopped, for any reason.
@@ -87,8 +122,8 @@ impl Shutdown {
         stopped.unwrap_or(Stopped { reason: StopReason::SystemEnded, shutdown: None })
     }
 
-    pub(crate) fn is_requested(&self) -> bool {
-        self.requested.borrow().is_some()
+    pub(crate) fn is_announced(&self) -> bool {
+        self.announced.borrow().is_some()
     }
 
     pub(crate) fn has_stopped(&self) -> bool {

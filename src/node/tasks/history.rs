@@ -14,9 +14,11 @@ use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::runtime::metrics::Metrics;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::rollups::Writer;
+use meshwork_protocol::history::limits::INTERRUPTED_STEP;
 use meshwork_protocol::history::{Mark, MarkKind, Period, Rollup, WRITE_EVERY_MS};
 use meshwork_protocol::id::NodeId;
 use meshwork_protocol::membership::hash_ring::HashRing;
+use meshwork_protocol::store::Describe;
 use meshwork_protocol::store::census::ReadClock;
 use meshwork_protocol::store::retention::PRUNE_KEY;
 
@@ -26,6 +28,13 @@ use crate::node::overview::Overviews;
 const SPREAD_MS: u64 = 5_000;
 /// How long a shutdown or a viewer waits for the node's latest figures to be stored.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
+
+/// Whether the store's clock is read to date an addition.
+#[derive(Clone, Copy, PartialEq)]
+enum Offset {
+    Measure,
+    Reuse,
+}
 
 pub(crate) struct Recorder {
     node: NodeId,
@@ -63,7 +72,7 @@ impl Recorder {
     /// Stores the figures so far, unless the store is slow.
     pub(crate) async fn catch_up(&self) {
         let write = async {
-            self.collect().await;
+            self.collect(Offset::Measure).await;
             self.flush().await;
         };
         timeout(CATCH_UP_LIMIT, write).await.unwrap_or_default();
@@ -72,15 +81,16 @@ impl Recorder {
     pub(crate) async fn run(self: Arc<Self>, overviews: Overviews, ring: Arc<ArcSwap<HashRing>>) {
         self.mark(MarkKind::Start, format!("node {} started", self.node));
         self.catch_up().await;
-        sleep(Duration::from_millis(WRITE_EVERY_MS)).await;
+        // The first write is skipped, but its figures must not be charted with those of the next minute.
+        let first_interval = sleep(Duration::from_millis(WRITE_EVERY_MS));
+        sleep(self.until_next_write()).await;
+        self.collect(Offset::Reuse).await;
+        first_interval.await;
         let minute = || self.by_store(unix_ms()) / Period::Hour.step_ms();
         let mut counted = minute();
         loop {
-            sleep(Duration::from_millis(
-                WRITE_EVERY_MS - self.by_store(unix_ms()) % WRITE_EVERY_MS,
-            ))
-            .await;
-            self.collect().await;
+            sleep(self.until_next_write()).await;
+            self.collect(Offset::Measure).await;
             sleep(Duration::from_millis(fastrand::u64(..SPREAD_MS))).await;
             if ring.load().owner_of(PRUNE_KEY) == Some(&self.node)
                 && replace(&mut counted, minute()) != counted
@@ -91,13 +101,18 @@ impl Recorder {
         }
     }
 
+    fn until_next_write(&self) -> Duration {
+        Duration::from_millis(WRITE_EVERY_MS - self.by_store(unix_ms()) % WRITE_EVERY_MS)
+    }
+
     fn by_store(&self, local_ms: u64) -> u64 {
         local_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }
 
     /// Turns the figures since the last call into an addition. An idle node sends no request.
-    async fn collect(&self) {
+    async fn collect(&self, offset: Offset) {
         let (writer, taken) = &mut *self.writer.lock().await;
+        self.attribute_interrupted().await;
         let marks = || self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         let span_ms =
             (replace(taken, Instant::now()).elapsed().as_millis() as u64).min(WRITE_EVERY_MS);
@@ -105,13 +120,38 @@ impl Recorder {
             return;
         }
         let middle_ms = unix_ms().saturating_sub(span_ms / 2);
-        if let Ok(now_ms) = self.store.call(ReadClock).await {
+        if offset == Offset::Measure
+            && let Ok(now_ms) = self.store.call(ReadClock).await
+        {
             self.offset_ms.store(now_ms.wrapping_sub(unix_ms()).cast_signed(), Ordering::Relaxed);
         }
         let mut addition = Rollup::of_node(&self.node, take(&mut *self.metrics.history()));
         (addition.at_ms, addition.marks) = (self.by_store(middle_ms), take(&mut marks().marks));
         addition.marks.iter_mut().for_each(|mark| mark.at_ms = self.by_store(mark.at_ms));
         writer.add(addition);
+    }
+
+    /// Counts interrupted attempts under their handlers and queues, which only the store knows.
+    ///
+    /// The caller holds the writer's lock. After an outage or a cancellation, the jobs wait for the next call.
+    async fn attribute_interrupted(&self) {
+        loop {
+            let jobs: Vec<_> =
+                self.metrics.interrupted().iter().take(INTERRUPTED_STEP).copied().collect();
+            if jobs.is_empty() {
+                return;
+            }
+            let found = match self.store.call(Describe::Jobs(jobs.clone())).await {
+                Err(error) if error.is_retryable() => return,
+                found => found.unwrap_or_default(),
+            };
+            self.metrics.interrupted().drain(..jobs.len());
+            for job in jobs.iter().filter_map(|id| found.iter().find(|it| it.id == *id)) {
+                self.metrics
+                    .history()
+                    .update(job.handler.as_str(), job.queue.as_str(), |it| it.interrupted += 1);
+            }
+        }
     }
 
     async fn count(&self, overviews: &Overviews) {

@@ -17,6 +17,7 @@ pub mod client;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod harness;
 pub mod manual;
+pub mod network;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod passes;
 pub mod ports;
@@ -62,6 +63,16 @@ pub fn skip(reason: impl std::fmt::Display) {
 /// Chooses the size of a long test: `quick` by default, and `full` under `./tests/run --full`.
 pub fn sized<T>(quick: T, full: T) -> T {
     if std::env::var_os("MESHWORK_THOROUGH").is_some() { full } else { quick }
+}
+
+/// Returns `true` if the nodes of a test are to share only their store.
+pub fn is_unlinked() -> bool {
+    std::env::var_os("MESHWORK_UNLINKED").is_some()
+}
+
+/// Returns the seeds of a node whose test must also pass without links, and none if [`is_unlinked`].
+pub fn unless_unlinked<T>(seeds: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    seeds.into_iter().filter(|_| !is_unlinked())
 }
 
 /// Creates a temporary folder, in memory if possible: on a busy disk, one fsync can outlast a lease.

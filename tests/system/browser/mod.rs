@@ -1,8 +1,11 @@
 //! The dashboard in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
 
 mod access;
+mod actors;
 mod controls;
 mod crowd;
+mod deployment;
+mod history;
 mod hostile;
 mod incidents;
 mod jobs;

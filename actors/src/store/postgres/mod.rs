@@ -40,6 +40,7 @@ mod options;
 mod orphans;
 mod posts;
 mod reads;
+mod relay;
 mod repair;
 mod replay;
 mod requests;
@@ -55,7 +56,9 @@ mod signals;
 mod solo;
 mod stage;
 mod step;
+mod stuck;
 mod task;
+mod trace;
 mod transactions;
 mod turns;
 mod upkeep;
@@ -63,6 +66,7 @@ mod waits;
 mod worker;
 
 use std::fmt;
+use std::time::Duration;
 
 use actix::dev::{MessageResponse, OneshotSender};
 use actix::prelude::*;
@@ -87,13 +91,16 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
-use meshwork_protocol::store::roster::{FindStuck, ListKeys, ReadActors};
+use meshwork_protocol::store::roster::{ListKeys, ReadActors};
 use meshwork_protocol::store::runs::{Continue, ReadFlow, Rewind};
 use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
+use meshwork_protocol::store::stuck::FindStuck;
+use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -139,7 +146,19 @@ impl PostgresStore {
     ///
     /// Returns a [`ConnectError`], which names the remedy.
     pub async fn open(options: PostgresOptions) -> Result<Self, ConnectError> {
-        let id = migrate::prepare(&options).await?;
+        Self::open_within(options, Duration::ZERO).await
+    }
+
+    /// Does the same as [`open`](Self::open), but retries for up to `wait` while the server is unavailable.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConnectError`], without waiting if the server rejects the login.
+    pub async fn open_within(
+        options: PostgresOptions,
+        wait: Duration,
+    ) -> Result<Self, ConnectError> {
+        let id = migrate::prepare(&options, wait).await?;
         Ok(Self { database: Database::new(options, id), queues: RequestQueues::default() })
     }
 
@@ -149,6 +168,13 @@ impl PostgresStore {
     pub fn notices(&self, node: &NodeId) -> Notices {
         let (sender, notices) = Notices::new();
         self.database.state().listener = Some(Listener::new(node.clone(), sender));
+        notices
+    }
+
+    /// Makes this the store of the client `name`, and returns the hints that answer its watches.
+    pub fn client_notices(&self, name: &NodeId) -> Notices {
+        let (sender, notices) = Notices::new();
+        self.database.state().client = Some(Listener::new(name.clone(), sender));
         notices
     }
 }
@@ -297,6 +323,7 @@ tasks! {
     Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
+    Bulk, Write: ReadStepTimes, ReadTies;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A report never delays a renewal, and does not keep the bulk connection open.
@@ -305,6 +332,9 @@ tasks! {
     Jobs, Write: ListNodes, ListCrashed;
     Actors, Write: OpenTurns, CloseTurns;
     Leases, Lease: Renew;
+    // A client listens on the connection that has sent its watches.
+    Leases, Write: SendHints;
+    Jobs, Write: SwapParcels;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune, ReadBursts;

@@ -9,7 +9,7 @@ use super::exchange::job_json;
 use super::rows::{number, saturated, uuid};
 use super::step::{Step, step};
 
-const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6)";
+const STEP: &str = "SELECT meshwork.solo_step($1, $2, $3, $4, $5, $6, $7)";
 const WAIT: &str = "SELECT meshwork.solo_wait($1, $2, $3, $4, $5, $6, $7, $8)";
 const CHILD: &str =
     "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
@@ -49,7 +49,7 @@ impl Solo {
         let (flow, token, name) = (uuid(&it.claim.job), number(it.claim.token.0), &*it.name);
         Some(match (&it.value, &it.jobs[..]) {
             (StepValue::Result(json), []) => {
-                step!(STEP, epoch, lock_ms, flow, token, name, &**json)
+                step!(STEP, epoch, lock_ms, flow, token, name, &**json, it.ran_ms.map(saturated))
             }
             (StepValue::Wait { sources, timeout_ms, room }, []) => {
                 let (timeout_ms, room) = (timeout_ms.map(saturated), saturated(*room as u64));

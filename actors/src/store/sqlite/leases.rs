@@ -16,15 +16,15 @@ use super::jobs::note_error;
 use super::operation::{Operation, Precedence, Reply};
 use super::served::record_queues;
 
-pub(super) const HELD: &str = "
+pub(super) const HELD: &str = sql!("
     SELECT s.seq, s.state, s.crashes, j.id, s.started, s.lapses,
         s.attempts >= j.max_attempts, j.at_most_once, s.cancelled, s.is_message, s.suspect
     FROM job_states s INDEXED BY held JOIN jobs j ON j.seq = s.seq
-    WHERE s.state IN (2, 3) AND s.owner = ?1 ORDER BY s.seq";
-pub(super) const CANCELLING: &str = "
+    WHERE s.state IN (" CLAIMED ", " RUNNING ") AND s.owner = ?1 ORDER BY s.seq");
+pub(super) const CANCELLING: &str = sql!("
     SELECT j.id, s.token
     FROM job_states s INDEXED BY cancelling JOIN jobs j ON j.seq = s.seq
-    WHERE s.state = 3 AND s.cancelled = 1 AND s.owner = ?1";
+    WHERE s.state = " RUNNING " AND s.cancelled = 1 AND s.owner = ?1");
 pub(super) const REQUEUE: &str = "
     UPDATE job_states SET
         state = ?2, owner = NULL, token = token + 1, crashes = ?3, error = coalesce(?4, error),
@@ -88,7 +88,7 @@ impl Operation for Register {
             .prepare_cached(
                 "UPDATE nodes
                  SET generation = ?2, renewals = 0, reaped = 0, gossip = ?3, handlers = ?4,
-                     slots = ?5, process = ?6, foretold = 0, must_drain = 0, renewed_ms = ?7
+                     slots = ?5, process = ?6, foretold = 0, must_drain = 0, renewed_ms = ?7, term_ms = ?8
                  WHERE seq = ?1",
             )?
             .execute((
@@ -99,10 +99,16 @@ impl Operation for Register {
                 self.slots,
                 &self.process,
                 now_ms,
+self.term.map(|term| number(term.as_millis() as u64)),
             ))?;
         record_queues(tx, &self.handlers)?;
         record_defaults(tx, seq, generation, &self.handlers)?;
-        Ok(Ok(Registered { generation, requeued: [buffered, interrupted].concat(), dead }))
+        Ok(Ok(Registered {
+            generation,
+            begun: interrupted.len(),
+            requeued: [buffered, interrupted].concat(),
+            dead,
+        }))
     }
 }
 

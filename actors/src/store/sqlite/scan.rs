@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use meshwork_protocol::id::{HandlerName, JobId, NodeId, QueueName};
+use meshwork_protocol::metadata::Metadata;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use meshwork_protocol::store::limits::SCAN_ROWS_MAX;
 use meshwork_protocol::store::search::{
-    Body, Head, Hit, Horizon, Place, Scanner, Source, flow_version, preview,
+    Body, Head, Hit, Horizon, Life, Place, Scanner, Source, flow_version, preview, suspension,
 };
 use meshwork_protocol::store::{
     Describe, FoundJob, JobPage, JobStatus, ListJobs, ReadHorizon, Readiness, Scan,
@@ -32,7 +33,7 @@ const LANE_ROWS: u64 = 8;
 
 /// Selects entries in the order of an index.
 macro_rules! entries {
-    ($index:literal, $rest:literal) => {
+    ($index:literal, $rest:expr) => {
         concat!(
             "SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.handler, s.tenant, h.name, h.queue, s.error
             FROM job_states s ", $index, " CROSS JOIN handlers h ON h.seq = +s.handler WHERE ", $rest
@@ -41,46 +42,70 @@ macro_rules! entries {
 }
 
 pub(super) const ACCEPTED: &str = entries!("NOT INDEXED", "s.seq < ?1 ORDER BY s.seq DESC");
-pub(super) const SET_ASIDE: &str =
-    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq < ?1 ORDER BY s.seq DESC");
+pub(super) const SET_ASIDE: &str = entries!(
+    "INDEXED BY set_aside",
+    sql!("s.state >= " FAILED " AND s.seq < ?1 ORDER BY s.seq DESC")
+);
 pub(super) const SET_ASIDE_OLDEST_FIRST: &str =
-    entries!("INDEXED BY set_aside", "s.state >= 5 AND s.seq > ?1 ORDER BY s.seq");
-pub(super) const HELD: &str =
-    entries!("INDEXED BY held", "s.state IN (2, 3) AND s.seq < ?1 ORDER BY s.seq DESC");
+    entries!("INDEXED BY set_aside", sql!("s.state >= " FAILED " AND s.seq > ?1 ORDER BY s.seq"));
+pub(super) const HELD: &str = entries!(
+    "INDEXED BY held",
+    sql!("s.state IN (" CLAIMED ", " RUNNING ") AND s.seq < ?1 ORDER BY s.seq DESC")
+);
 pub(super) const LATER: [&str; 2] = [
     entries!(
         "INDEXED BY later",
-        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms = ?3 AND s.seq < ?4
-        ORDER BY s.seq DESC"
+        sql!("s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms = ?3 AND s.seq < ?4
+        ORDER BY s.seq DESC")
     ),
     entries!(
         "INDEXED BY later",
-        "s.state IN (0, 5) AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms > ?3 AND s.due_ms <= ?4
-        ORDER BY s.due_ms DESC, s.seq DESC"
+        sql!("s.state IN (" SCHEDULED ", " FAILED ") AND s.handler = ?1 AND s.due_by = ?2 AND s.due_ms > ?3 AND s.due_ms <= ?4
+        ORDER BY s.due_ms DESC, s.seq DESC")
     ),
 ];
 pub(super) const QUEUED: [&str; 4] = [
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms = ?4 AND s.seq < ?5
-        ORDER BY s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms = ?4 AND s.seq < ?5
+        ORDER BY s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms < ?4
-        ORDER BY s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant = ?3 AND s.due_ms < ?4
+        ORDER BY s.due_ms DESC, s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority = ?2 AND s.tenant < ?3
-        ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority = ?2 AND s.tenant < ?3
+        ORDER BY s.tenant DESC, s.due_ms DESC, s.seq DESC")
     ),
     entries!(
         "INDEXED BY due",
-        "s.state = 1 AND s.handler = ?1 AND s.priority > ?2
-        ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC"
+        sql!("s.state = " QUEUED " AND s.handler = ?1 AND s.priority > ?2
+        ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC")
     ),
 ];
+/// The next pair of a handler and a tenant that has unique keys. A comparison of rows would step over
+/// all entries of the previous pair.
+const NEXT_KEYS: &str = sql!("
+    SELECT * FROM (
+        SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
+        WHERE unique_key IS NOT NULL AND state IN " UNFINISHED " AND unique_of = ?1 AND tenant < ?2
+        ORDER BY tenant DESC LIMIT 1
+    ) UNION ALL SELECT * FROM (
+        SELECT unique_of, tenant FROM job_states INDEXED BY unique_keys
+        WHERE unique_key IS NOT NULL AND state IN " UNFINISHED " AND unique_of < ?1
+        ORDER BY unique_of DESC, tenant DESC LIMIT 1
+    )");
+/// Like `entries!`, with the handler of the key as the lane.
+const KEYED: &str = sql!("
+    SELECT s.seq, s.state, s.due_by, s.due_ms, s.priority, s.unique_of, s.tenant, h.name, h.queue, s.error
+    FROM job_states s INDEXED BY unique_keys CROSS JOIN handlers h ON h.seq = +s.handler
+    WHERE s.state IN " UNFINISHED " AND s.unique_of = ?1 AND s.tenant = ?2 AND s.unique_key = ?3");
+const AWAITS: &str = "
+    SELECT coalesce(group_concat(awaits, char(10)), '') FROM meshwork_steps INDEXED BY meshwork_open_waits
+    WHERE job = ?1 AND awaits IS NOT NULL";
 const LANES: &str = "
     SELECT seq FROM handlers WHERE seq <= ?1 AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR queue = ?3)
     ORDER BY seq DESC";
@@ -90,7 +115,7 @@ pub(super) const BODY: &str = "
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
             SELECT n.id FROM attempt_errors e CROSS JOIN nodes n ON n.seq = e.node
             WHERE e.seq = s.seq ORDER BY e.token DESC LIMIT 1
-        ), j.arguments
+        ), j.arguments, s.unique_key, j.metadata
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq CROSS JOIN handlers h ON h.seq = s.handler
     LEFT JOIN nodes o ON o.seq = s.owner WHERE s.seq = ?1";
 const STEPS_AFTER: &str =
@@ -99,6 +124,7 @@ const VERSION: &str = "
     SELECT coalesce(version, 0), EXISTS (SELECT 1 FROM meshwork_steps WHERE job = ?1),
         coalesce(run, 1) > coalesce(fresh_run, 1)
     FROM job_states WHERE seq = ?1";
+const FAILURES: &str = "SELECT at_ms FROM attempt_errors WHERE seq = ?1";
 const NEWEST: &str = "SELECT seq FROM jobs ORDER BY seq DESC LIMIT 1";
 const SEQ: &str = "SELECT seq FROM jobs WHERE id = ?1";
 const PREREQUISITES: &str = "
@@ -143,6 +169,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
         due_ms: tx.now.wall_ms(DueTime { clock, ms: unsigned(row, 9)? }),
         failed_on: text(row, 16)?.map(|_| name(row, 16, NodeId::new)).transpose()?,
         preview: has_preview.then(|| preview(arguments)),
+        waiting: suspension(state(row, 4)?, text(row, 12)?).map(String::from),
     })
 }
 
@@ -159,7 +186,7 @@ impl Reader<'_> {
         let Scan { from, horizon, is_oldest_first, .. } = self.scan;
         let below = [from.seq.min(horizon.seq.saturating_add(1))];
         match from.source {
-            Source::Accepted => self.entries(ACCEPTED, below),
+            Source::Accepted | Source::Finished => self.entries(ACCEPTED, below),
             Source::SetAside if *is_oldest_first => {
                 self.entries(SET_ASIDE_OLDEST_FIRST, [from.seq_ascending()])
             }
@@ -167,7 +194,24 @@ impl Reader<'_> {
             Source::Held => self.entries(HELD, below),
             Source::Later => self.lanes(Self::later),
             Source::Queued => self.lanes(Self::queued),
+            Source::Keyed => self.keyed(),
         }
+    }
+
+    fn keyed(&mut self) -> rusqlite::Result<bool> {
+        let Scan { query, from, .. } = self.scan;
+        let mut place = from.clone();
+        let mut pairs = self.tx.connection.prepare_cached(NEXT_KEYS)?;
+        while !self.scanner.is_spent() {
+            let next =
+                pairs.query_row((place.lane, &place.tenant), |row| <(i32, String)>::try_from(row));
+            let Some(next) = next.optional()? else { return Ok(true) };
+            (place.lane, place.tenant) = next;
+            self.entries(KEYED, (place.lane, &place.tenant, query.unique.as_deref()))?;
+            self.scanner.reach(place.clone(), 1);
+            self.scanner.took(self.began.elapsed());
+        }
+        Ok(false)
     }
 
     fn lanes(
@@ -256,6 +300,8 @@ impl Reader<'_> {
             Place { source, lane: row.get(5)?, rank: due_by, tenant: String::new(), due_ms, seq };
         if source == Source::Queued {
             (place.rank, place.tenant) = (-i32::from(row.get::<_, i16>(4)?), tenant.into());
+        } else if source == Source::Keyed {
+            place.tenant = tenant.into();
         }
         self.scanner.reach(place, 1);
         let due_in_ms = due_ms.saturating_sub(due_until(self.tx, due_by));
@@ -272,6 +318,10 @@ impl Reader<'_> {
     }
 
     fn body(&mut self, row: &Row<'_>) -> rusqlite::Result<()> {
+        let metadata = text(row, 19)?.filter(|_| self.scan.query.metadata.is_some());
+        let (metadata, awaits) =
+            (metadata.and_then(Metadata::from_json), self.awaits(row.get(0)?)?);
+        let life = self.scan.query.during.as_ref().map(|_| self.life(row)).transpose()?;
         let body = Body {
             key: text(row, 13)?,
             accepted_ms: unsigned(row, 7)?,
@@ -279,11 +329,35 @@ impl Reader<'_> {
             failed_on: text(row, 16)?,
             arguments: row.get_ref(17)?.as_str()?,
             version: self.version(row.get(0)?)?,
+            unique: text(row, 18)?,
+            metadata: metadata.as_ref(),
+            awaits: &awaits,
+            life: life.as_ref(),
         };
         if self.scanner.matches_body(&body) && !self.has_new_steps(row.get(0)?)? {
             self.scanner.add(hit(self.tx, row, self.scan.has_previews)?);
         }
         Ok(())
+    }
+
+    /// Reads a row of [`BODY`], and the job's failures.
+    fn life(&self, row: &Row<'_>) -> rusqlite::Result<Life> {
+        let (state, readiness) = (state(row, 4)?, readiness(self.tx, row.get(8)?, row.get(9)?));
+        let mut failures = self.tx.connection.prepare_cached(FAILURES)?;
+        let failed_ms = failures.query_map([row.get::<_, i64>(0)?], |row| unsigned(row, 0))?;
+        Ok(Life {
+            state,
+            is_scheduled: JobStatus::of(state, readiness) == JobStatus::Scheduled,
+            finished_ms: row.get::<_, Option<i64>>(10)?.map(i64::cast_unsigned),
+            failed_ms: failed_ms.collect::<rusqlite::Result<_>>()?,
+        })
+    }
+
+    fn awaits(&self, seq: i64) -> rusqlite::Result<String> {
+        if self.scan.query.waits_for.is_none() {
+            return Ok(String::new());
+        }
+        self.tx.connection.prepare_cached(AWAITS)?.query_row([seq], |row| row.get(0))
     }
 
     fn version(&self, seq: i64) -> rusqlite::Result<Option<u32>> {

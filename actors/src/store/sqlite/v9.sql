@@ -8,6 +8,10 @@ ALTER TABLE job_states ADD COLUMN version INTEGER;
 -- Set if an ancestor was compensated or has discarded the job, which can then never be retried.
 ALTER TABLE job_states ADD COLUMN undone INTEGER;
 
+-- For operators: how long a step's work ran, when a wait was answered, and whether a step registered a compensation.
+ALTER TABLE meshwork_steps ADD COLUMN ran_ms INTEGER;
+ALTER TABLE meshwork_steps ADD COLUMN answered_ms INTEGER;
+ALTER TABLE meshwork_steps ADD COLUMN has_undo INTEGER;
 -- The seq of the entry whose signal a wait has received.
 ALTER TABLE meshwork_steps ADD COLUMN received INTEGER;
 -- The name of the step that has deleted the wait which received this signal. The entry then has its payload again.
@@ -77,6 +81,8 @@ DROP INDEX serial_keys;
 CREATE INDEX serial_keys ON job_states (tenant, serial_key, due_by & 2)
     WHERE serial_key IS NOT NULL AND finished_ms IS NULL;
 
+-- The term of the node's lease.
+ALTER TABLE nodes ADD COLUMN term_ms INTEGER;
 -- No regular request reads the nodes that left long ago.
 CREATE INDEX meshwork_live_nodes ON nodes (id) WHERE reaped = 0;
 CREATE INDEX meshwork_departed_nodes ON nodes (renewed_ms) WHERE reaped = 1;
@@ -140,3 +146,12 @@ INSERT INTO meshwork_holds (flow, tenant, serial_key)
 SELECT j.id, s.tenant, s.serial_key FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq
 WHERE s.seq IN (SELECT job FROM meshwork_mail WHERE source NOT GLOB 'signal *') AND s.serial_key IS NOT NULL
     AND (s.finished_ms IS NULL AND s.due_by < 2 OR j.id IN (SELECT flow FROM meshwork_undo_waits));
+
+-- The traffic between nodes that cannot reach each other.
+CREATE TABLE meshwork_parcels (
+    sender TEXT NOT NULL,
+    nth INTEGER NOT NULL,
+    receiver TEXT NOT NULL,
+    at_ms INTEGER NOT NULL,
+    payload BLOB NOT NULL
+) STRICT;

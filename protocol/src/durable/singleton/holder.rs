@@ -10,7 +10,7 @@ use super::limits::{
 };
 use crate::id::{Generation, NodeId, Tenant};
 use crate::store::turns::{State, StateKey};
-use crate::store::{StoreError, StoreResult};
+use crate::store::{LeaseRow, StoreError, StoreResult};
 
 /// The stored record of a singleton. It is replaced by a compare-and-set.
 ///
@@ -22,6 +22,10 @@ pub struct Holder {
     pub lease: Option<(NodeId, Generation)>,
     /// The fencing token of the latest start.
     pub token: u64,
+    /// The wall-clock time of the latest start.
+    pub started_ms: Option<u64>,
+    /// The number of starts after the first, for any reason.
+    pub restarts: u64,
     /// The revision of the code of the latest start.
     pub revision: u32,
     /// Whether the node drains. A kill then does not count as a crash.
@@ -36,6 +40,8 @@ pub struct Holder {
     pub failed_on: Vec<NodeId>,
     /// The reason for the latest of those failures.
     pub error: Option<String>,
+    /// The token at which an operator has accepted that no node runs the singleton.
+    pub dismissed: u64,
 }
 
 impl Holder {
@@ -71,6 +77,16 @@ impl Holder {
     /// Returns whether restarts have not helped so far.
     pub fn is_failing(&self) -> bool {
         self.failures >= FAILURES_NOTABLE
+    }
+
+    /// Returns whether no node runs the singleton, although neither a failure nor an operator explains that.
+    pub fn is_absent(&self, leases: &[LeaseRow]) -> bool {
+        let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
+        let runs = self
+            .lease
+            .as_ref()
+            .is_some_and(|(node, of)| live.any(|it| it.node == *node && it.generation == *of));
+        !(runs || self.is_halted() || self.is_failing() || self.dismissed == self.token)
     }
 
     /// Forgets all crashes and failures, which ends a halt or a backoff.

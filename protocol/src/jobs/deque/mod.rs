@@ -20,12 +20,14 @@ mod insert_batch;
 mod insert_time;
 mod isolation;
 mod keyed;
+mod last_retries;
 mod lifelines;
 mod nudges;
 mod offers;
 mod order;
 pub(crate) mod places;
 mod spilled;
+mod surplus;
 mod tenants;
 mod unserved;
 

@@ -79,6 +79,8 @@ pub struct Observer {
     is_answered: bool,
     /// Whether gossip has given a reason to scan since the last scan.
     is_alerted: bool,
+    /// Whether some node is unlinked. Only a scan shows that such a node has left.
+    has_unlinked: bool,
     /// The earliest time for the next scan, also when it is asked for.
     scan_floor: Instant,
     effects: VecDeque<ObserverEffect>,
@@ -88,6 +90,8 @@ pub struct Observer {
 struct Seen {
     renewals: u64,
     since: Instant,
+    /// For how long after `since` the lease has to stay unchanged.
+    unchanged: Duration,
     /// No other reaping is sent before this.
     reap_floor: Instant,
 }
@@ -108,33 +112,42 @@ impl Observer {
             next_scan: now,
             is_answered: false,
             is_alerted: false,
+            has_unlinked: false,
             scan_floor: now,
             effects: VecDeque::new(),
         }
     }
 
-    /// A listing of all leases that are not ended: owner and renewals. It arrived at `now`.
+    /// A listing of all leases that are not ended: owner, renewals and term. It arrived at `now`.
     ///
     /// Of more than [`LEASES_MAX`] the first by owner are followed.
-    pub fn handle_leases(&mut self, now: Instant, leases: impl IntoIterator<Item = (Owner, u64)>) {
+    pub fn handle_leases(
+        &mut self,
+        now: Instant,
+        leases: impl IntoIterator<Item = (Owner, u64, Option<Duration>)>,
+    ) {
         let mut listed: BTreeMap<Owner, Seen> = BTreeMap::new();
-        for (owner, renewals) in leases {
+        for (owner, renewals, term) in leases {
             if owner == self.me {
                 continue;
             }
+            // A shorter term is ignored, because following it would take more scans.
+            let unchanged = self.config.of_holder(term).unchanged().max(self.config.unchanged());
             let seen = match self.seen.get(&owner) {
                 // Renewals only grow: a listing with fewer was overtaken by a newer one.
-                Some(&seen) if seen.renewals >= renewals => seen,
-                _ => Seen { renewals, since: now, reap_floor: Instant::ZERO },
+                Some(&seen) if seen.renewals >= renewals => {
+                    Seen { unchanged: unchanged.max(seen.unchanged), ..seen }
+                }
+                _ => Seen { renewals, since: now, unchanged, reap_floor: Instant::ZERO },
             };
             listed.insert(owner, seen);
             if listed.len() > LEASES_MAX {
                 listed.pop_last();
             }
         }
-        let (unchanged, again) = (self.config.unchanged(), self.config.period());
+        let again = self.config.period();
         for (owner, seen) in &mut listed {
-            if now >= seen.since + unchanged && now >= seen.reap_floor {
+            if now >= seen.since + seen.unchanged && now >= seen.reap_floor {
                 seen.reap_floor = now + again;
                 let renewals = seen.renewals;
                 self.effects.push_back(ObserverEffect::Reap { owner: owner.clone(), renewals });
@@ -208,7 +221,19 @@ impl Observer {
             self.release_unstarted();
         }
         if state == MemberState::Dead || (state == MemberState::Suspect && self.is_watcher()) {
-            (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
+            self.scan_soon(now);
+        }
+    }
+
+    /// Scans as soon as the spacing of scans allows.
+    pub(super) fn scan_soon(&mut self, now: Instant) {
+        (self.next_scan, self.is_alerted) = (self.next_scan.min(now), true);
+        self.handle_timeout(now);
+    }
+
+    /// Sets whether some node is unlinked, in which case this node scans every period.
+    pub(super) fn set_unlinked(&mut self, now: Instant, has_unlinked: bool) {
+        if std::mem::replace(&mut self.has_unlinked, has_unlinked) != has_unlinked {
             self.handle_timeout(now);
         }
     }
@@ -222,7 +247,7 @@ impl Observer {
     /// When [`Observer::handle_timeout`] is due at the latest.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let is_watcher = self.is_watcher();
-        let next_scan = if is_watcher || self.is_alerted || !self.is_answered {
+        let next_scan = if is_watcher || self.has_unlinked || self.is_alerted || !self.is_answered {
             self.next_scan
         } else {
             self.next_scan + (self.config.term() * FALLBACK_SCAN_TERMS - self.config.period())
@@ -264,10 +289,9 @@ impl Observer {
 
     /// When the first lease that this node follows will have expired, unless it is renewed.
     fn next_due(&self, is_watcher: bool) -> Instant {
-        let unchanged = self.config.unchanged();
         let is_followed = |owner: &Owner| is_watcher || !self.present.contains_key(&owner.node);
         let followed = self.seen.iter().filter(|(owner, _)| is_followed(owner));
-        let due = followed.map(|(_, seen)| (seen.since + unchanged).max(seen.reap_floor));
+        let due = followed.map(|(_, seen)| (seen.since + seen.unchanged).max(seen.reap_floor));
         due.min().unwrap_or(Instant::FAR_FUTURE)
     }
 

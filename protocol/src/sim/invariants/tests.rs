@@ -68,6 +68,8 @@ fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
         gossip: None,
         process: None,
         reaped: false,
+        handlers: Default::default(),
+        term: None,
     };
     Applied { call: Call::Leases(Leases), leases: live.iter().map(lease).collect(), changes }
 }

@@ -9,6 +9,7 @@ use crate::jobs::{deque, executor, steal};
 use crate::machine::Machine;
 use crate::store::{ClaimsOf, Ended, Finish, Leases, Readopt, Reap, Register, Renew};
 use crate::time::Instant;
+use crate::wire::datagram::Body;
 
 impl Jobs {
     pub(super) fn carry_leases(&mut self) {
@@ -49,6 +50,7 @@ impl Jobs {
                         process: None,
                         slots: u32::try_from(self.config.slots).unwrap_or(u32::MAX),
                         handlers: self.handlers.clone(),
+                        term: Some(self.config.lease.term()),
                     };
                     self.ask(Call::Register(register));
                 }
@@ -70,6 +72,14 @@ impl Jobs {
                 }
                 Effect::Nudge(node, nudge) => {
                     self.outputs.push_back(Output::Hint(node, nudge.to_peer()));
+                }
+                Effect::Links(links) => {
+                    self.outcomes.set_watching(!links.is_complete());
+                    self.links = links;
+                    self.post(Part::Leases, Message::Deque(ToDeque::Links));
+                }
+                Effect::ReportLink(node, report) => {
+                    self.outputs.push_back(Output::Hint(node, Body::Unlinked(report)));
                 }
                 Effect::ListClaims { generation, sent_at } => {
                     let owner = me(generation);

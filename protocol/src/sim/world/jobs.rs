@@ -10,6 +10,7 @@ use crate::jobs::lease;
 use crate::jobs::nudge::{Notice, Nudge};
 use crate::jobs::quarantine::QuarantineChange;
 use crate::limits::STARTED_AHEAD_WAIT_MAX;
+use crate::relay::route::is_relayed;
 use crate::sim::host::{End, HostIx};
 use crate::sim::jobs::{Act, Call, Jobs, Kind, Message, Output, Part, handlers_of};
 use crate::sim::machines::Input;
@@ -154,6 +155,12 @@ impl World {
             || self.hosts.iter().any(|host| host.paused || !host.lag.is_zero())
     }
 
+    /// Returns the causes for which a running host counts other nodes as unlinked.
+    pub fn unlinked(&self, host: HostIx) -> Vec<crate::links::Cause> {
+        let jobs = self.hosts[host].machines.iter().filter_map(|it| it.jobs.as_deref());
+        jobs.flat_map(|it| it.links.unlinked()).map(|(_, peer)| peer.cause).collect()
+    }
+
     /// Returns the mesh-wide limits.
     pub fn limit_rules(&self) -> &Rules {
         self.with_jobs().store.table.limit_rules()
@@ -274,7 +281,17 @@ impl World {
         let slots = u32::try_from(self.with_jobs().config.slots).unwrap_or(u32::MAX);
         let (gossip, over, process) = (None, None, None);
         let ended = true;
-        let register = Register { node, at_least, gossip, over, ended, process, slots, handlers };
+        let register = Register {
+            node,
+            at_least,
+            gossip,
+            over,
+            ended,
+            process,
+            slots,
+            handlers,
+            term: Some(self.with_jobs().config.lease.term()),
+        };
         let call = Call::Register(register);
         let now = self.store_time();
         let (answer, applied) = self.with_jobs_mut().store.apply(now, call, None, None);
@@ -398,6 +415,7 @@ impl World {
             Output::AskBoth(calls) => self.ask_store(host, *calls),
             Output::AskOfSchedules(call) => self.ask_of_schedules(host, call),
             Output::Hint(to, body) => self.hint(host, &to, body),
+            Output::Relay(to, hint) => self.relay_hint(host, to.as_ref(), hint),
             Output::Frame(to, frame) => self.send_to_host(host, &to, &frame),
             Output::Answered(job, result) => self.answered(job, result),
             Output::Steal(victim, seq, max, load) => self.steal(host, &victim, seq, max, load),
@@ -427,7 +445,12 @@ impl World {
     fn hint(&mut self, host: HostIx, to: &NodeId, body: Body) {
         let Some(machines) = &self.hosts[host].machines else { return };
         let Some(jobs) = &machines.jobs else { return };
-        let Some(to) = jobs.address_of(to) else { return };
+        let Some(to) = jobs.address_of(to).filter(|_| jobs.links.takes_datagrams(to)) else {
+            if is_relayed(&jobs.links, to, &body) {
+                self.relay_body(host, Some(to), body);
+            }
+            return;
+        };
         let message = Writer::new(machines.sender(), body).finish();
         self.send(host, to, &message);
     }

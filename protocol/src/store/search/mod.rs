@@ -5,19 +5,23 @@
 //! continue. Lists, counts, [`ErrorGroups`] and bulk actions are all built from scans.
 
 mod cursor;
+mod during;
 mod found;
 mod groups;
 mod query;
 mod quotes;
 mod scan;
 mod text;
+mod waiting;
 mod walk;
 
 pub use cursor::{BadCursor, Horizon, Place, ReadHorizon, SearchCursor, Source};
+pub use during::{During, Life};
 pub use found::{BulkProgress, Describe, FoundJob, Hit, JobCount, SearchPage, preview};
 pub use groups::{ErrorGroup, ErrorGroups, GroupId, Grouper};
 pub use query::{JobQuery, flow_version};
 pub use quotes::{before_quotes, before_quotes_pattern};
 pub use scan::{Body, Head, Scan, Scanned, Scanner};
 pub use text::Needle;
+pub use waiting::{WaitFilter, suspension};
 pub use walk::Walk;

@@ -1,13 +1,13 @@
-// What a job waits for, its signals and children, and the state of a durable actor.
+// What a job waits for, and the state of a durable actor.
 
 import { Failure, call } from "./client.js";
 import { ask } from "./dialog.js";
 import { jsonBlock, parseExactly } from "./exact.js";
-import { Card, jobLink } from "./parts.js";
+import { Card } from "./parts.js";
 import { h } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
+import { actorHref, actorPath, withQuery } from "./route.js";
 import { ChangeButton } from "./session.js";
-import { table } from "./table.js";
 import { relative, span } from "./text.js";
 
 /** @import { Actor, Done, JobDetail } from "./model.js" */
@@ -42,24 +42,10 @@ export const openWaits = ({ id, steps, finished_ms }) => finished_ms == null && 
     awaits.filter((it) => it.startsWith(SIGNAL)).map((it) =>
       h(ChangeButton, { key: it, onClick: () => askToSignal(id, it.slice(SIGNAL.length)), children: `Send ${it}` }))));
 
-/** @param {JobDetail} job */
-export const mailbox = ({ mailbox: rows }) => rows.length > 0 && h(Card, { id: "mailbox", title: "Signals, children and compensations" }, table({
-  label: "Mailbox",
-  rows,
-  key: (it) => `${it.source} ${it.id}`,
-  empty: null,
-  columns: [
-    { title: "Entry", class: "name", cell: (it) => h("span", null, it.source) },
-    { title: "Id", class: "name", cell: (it) => (it.source.startsWith(SIGNAL) || it.status === "registered" ? h("span", null, it.id) : jobLink(it.id)) },
-    { title: "Status", cell: (it) => it.status },
-    { title: "Added", cell: (it) => relative(it.at_ms) },
-  ],
-}));
-
-/** @param {{ path: string, address: string }} props */
-function ActorCard({ path, address }) {
-  const actor = /** @type {Actor | undefined} */ (useResource(path, REFRESH_MS, parseExactly).data)?.actor;
-  return actor && h(Card, { id: "actor", title: `State of ${address}` },
+/** @param {{ path: string, address: string, tenant: string }} props */
+function ActorCard({ path, address, tenant }) {
+  const actor = /** @type {Actor | undefined} */ (useResource(withQuery(path, { tenant }), REFRESH_MS, parseExactly).data)?.actor;
+  return actor && h(Card, { id: "actor", title: `State of ${address}`, tools: h("a", { href: actorHref(address, tenant) }, "Show actor") },
     jsonBlock(actor.state),
     actor.timers && h("p", { class: "muted" }, `Timers: ${Object.keys(actor.timers).join(", ")}`));
 }
@@ -70,9 +56,6 @@ function ActorCard({ path, address }) {
  * @param {string} tenant
  */
 export function actorState(address, tenant = "default") {
-  const parts = address?.match(/^([^/]+)\/(.+)$/s)?.slice(1);
-  // A browser resolves these as segments of the path.
-  if (!address || !parts || parts.some((it) => it === "." || it === "..")) return null;
-  const path = `actors/${parts.map(encodeURIComponent).join("/")}?${new URLSearchParams({ tenant })}`;
-  return h(ActorCard, { key: path, path, address });
+  const path = address && actorPath(address);
+  return path ? h(ActorCard, { key: path, path, address, tenant }) : null;
 }

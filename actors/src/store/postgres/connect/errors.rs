@@ -1,8 +1,75 @@
-//! Turns the driver's errors into text that keeps their causes.
+//! Turns the driver's errors into text that keeps their causes, and decides which may pass by themselves.
 
 use std::error::Error as _;
+use std::io::{self, ErrorKind};
 
 use tokio_postgres::Error;
+
+/// Why no connection was made.
+#[derive(Debug)]
+pub(in super::super) struct Failure {
+    pub reason: String,
+    /// Whether the server is down, starting or full, so that the same settings may work later.
+    pub is_transient: bool,
+}
+
+impl Failure {
+    pub(in super::super) fn transient(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_transient: true }
+    }
+
+    pub(super) fn permanent(reason: String) -> Self {
+        Self { reason, is_transient: false }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { reason: explain(&error), is_transient: is_transient(&error) }
+    }
+}
+
+/// Parts of the messages about an unavailable server behind PgBouncer, which uses one code for its own
+/// errors and for those that it passes on from a login.
+const POOLER_OUTAGES: [&str; 10] = [
+    "cannot connect",
+    "conn crashed",
+    "connection slots",
+    "is disabled",
+    "login has been failing",
+    "no more connections",
+    "shutting down",
+    "the database system is",
+    "_timeout",
+    "too many",
+];
+/// Parts of rejections, which PgBouncer may quote inside one of those messages.
+const POOLER_REJECTIONS: [&str; 5] =
+    ["authentication", "does not exist", "no such", "parameter", "pg_hba.conf"];
+
+fn is_pooler_outage(message: &str) -> bool {
+    let has = |part: &str| message.contains(part);
+    POOLER_OUTAGES.into_iter().any(has) && !POOLER_REJECTIONS.into_iter().any(has)
+}
+
+pub(super) fn is_transient(error: &Error) -> bool {
+    if let Some(error) = error.as_db_error() {
+        return match error.code().code() {
+            "08P01" => is_pooler_outage(error.message()),
+            // A connection exception, a lack of resources, or a server that starts or stops.
+            code => ["08", "53", "57P"].into_iter().any(|class| code.starts_with(class)),
+        };
+    }
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    // TLS and SCRAM report their rejections with the first three kinds.
+    let rejections = [
+        ErrorKind::InvalidData,
+        ErrorKind::InvalidInput,
+        ErrorKind::Other,
+        ErrorKind::PermissionDenied,
+    ];
+    error.is_closed() || cause.is_some_and(|cause| !rejections.contains(&cause.kind()))
+}
 
 /// Returns the server's message, or else the error with all its causes. The driver's own `Display`
 /// output names only the kind of error.
@@ -55,5 +122,28 @@ pub(super) fn explain_login(error: &Error) -> String {
     match REMEDIES.iter().find(|(symptom, _)| text.contains(symptom)) {
         Some((_, remedy)) => format!("{text}; {remedy}"),
         None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_pooler_outage;
+
+    #[test]
+    fn a_poolers_outages_differ_from_its_rejections() {
+        for (message, expected) in [
+            ("query_wait_timeout", true),
+            ("server login has been failing, try again later (server_login_retry)", true),
+            ("server conn crashed?", true),
+            ("database \"app\" is disabled", true),
+            ("sorry, too many clients already", true),
+            ("the database system is starting up", true),
+            ("password authentication failed", false),
+            ("no such database: app", false),
+            ("unsupported startup parameter: statement_timeout", false),
+            ("server login has been failing, cached error: role \"a\" does not exist", false),
+        ] {
+            assert_eq!(is_pooler_outage(message), expected, "{message}");
+        }
     }
 }

@@ -303,7 +303,7 @@ impl Model {
             2 => Report::Isolating(of == tenant(0)),
             3 => Report::Requeued(Nudge::now(0)),
             4 => Report::PlaceFreed,
-            5 => Report::Moved(node("t"), Nudge::now(0)),
+            5 => Report::Moved(node("t"), Nudge::now(0), None),
             8 => Report::Outlasted,
             _ => Report::Attempt { job, has_failed: which == 6 },
         };
@@ -317,7 +317,8 @@ impl Model {
         let input = match which {
             0 => Input::Ring(Arc::new(HashRing::from_members([node("a"), peer], 8))),
             1 => {
-                let colleague = Colleague { handlers: digest, is_suspect: n % 2 == 1 };
+                let colleague =
+                    Colleague { handlers: digest, is_suspect: n % 2 == 1, is_linked: true };
                 Input::Members(["t", "u", "v"].map(|name| (node(name), colleague)).into())
             }
             2 => Input::Notice(Notice::Announced { node: None, nudge, ticket: n.into() }),

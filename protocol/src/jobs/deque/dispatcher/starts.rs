@@ -13,6 +13,10 @@ impl Dispatcher {
     pub(super) fn receive(&mut self, now: Instant, jobs: Vec<ClaimedJob>, stolen: bool) {
         if !jobs.is_empty() {
             self.exclusions.isolation.expects_suspects = jobs.iter().any(|job| job.is_suspect);
+            if !self.unlinked.is_empty() {
+                self.chunk_size =
+                    jobs.iter().map(|job| self.chunk_size_of(&job.spec)).fold(1, usize::max);
+            }
         }
         let mut entries = Vec::with_capacity(jobs.len());
         for job in jobs {
@@ -212,10 +216,16 @@ impl Dispatcher {
             Report::Requeued(nudge) => self.poller.reported(now, nudge),
             Report::PlaceFreed => _ = self.poller.changed(None),
             Report::Attempt { job, has_failed } => {
+                if !has_failed && self.exclusions.last_retries.succeeded(&job) {
+                    self.poller.changed(None);
+                }
                 self.exclusions.quarantine.record(now, &job, has_failed, self.router.peers());
                 self.drive_quarantine(now);
             }
-            Report::Moved(node, nudge) => {
+            Report::Moved(node, nudge, last) => {
+                if let Some(job) = last.filter(|_| self.unlinked.contains(&node)) {
+                    self.exclusions.last_retries.moved(job, now + nudge.due_in);
+                }
                 self.poller.moved_retry(now + nudge.due_in);
                 self.nudge(now, node, nudge);
             }
@@ -233,7 +243,7 @@ impl Dispatcher {
         }
         // A changed limit may have revoked the claim, and with it those of other jobs.
         self.poller.changed(None);
-        if left.job.permit != Permit::None {
+        if left.job.permit != Permit::None || !self.unlinked.is_empty() {
             self.give_up_place(now, left.job.spec.priority);
         }
     }

@@ -258,6 +258,7 @@ pub(super) async fn a_claim_leaves_out_who_is_at_a_limit(t: Subject) {
         process: None,
         slots: 2,
         handlers: set(&["digest", "archive"]),
+        term: None,
     };
     let a = Owner { generation: ask(&t.store, both).await.unwrap().generation, ..a };
     let of = |n, tenant: &str, name: &str, priority| {
@@ -366,7 +367,7 @@ pub(super) async fn a_claim_tells_how_long_its_jobs_were_due(t: Subject) {
 
 pub(super) async fn what_waits_is_told_by_priority(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    let upcoming = async || ask(&t.store, NextDue { node: node("a") }).await.unwrap();
+    let upcoming = async || ask(&t.store, NextDue::of(node("a"))).await.unwrap();
     assert_eq!(upcoming().await, Upcoming::default());
     let with = |n, priority| unclaimed(JobSpec { priority, ..spec(n) }, "b");
     let foreign = JobSpec { handler: handler("nobody"), priority: 99, ..spec(4) };
@@ -395,6 +396,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
                 process: None,
                 slots: 2,
                 handlers,
+                term: None,
             },
         )
         .await
@@ -415,7 +417,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
         job(8, "digest", 0, 700),
     ];
     insert(&t.store, &a, jobs).await;
-    let next_due = async |of| ask(&t.store, NextDue { node: node(of) }).await.unwrap().due_in;
+    let next_due = async |of| ask(&t.store, NextDue::of(node(of))).await.unwrap().due_in;
     assert_eq!(next_due("a").await, Some(Duration::from_millis(700)));
     assert_eq!(next_due("b").await, Some(Duration::from_millis(500)));
     assert_eq!(next_due("c").await, None, "it never registered");
@@ -429,7 +431,17 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
     let (node, gossip, over) = (node("b"), None, None);
     ask(
         &t.store,
-        Register { node, at_least, gossip, over, ended: true, process: None, slots: 2, handlers },
+        Register {
+            node,
+            at_least,
+            gossip,
+            over,
+            ended: true,
+            process: None,
+            slots: 2,
+            handlers,
+            term: None,
+        },
     )
     .await
     .unwrap();
@@ -470,7 +482,8 @@ pub(super) async fn what_nobody_runs_is_counted_and_sets_are_on_record(t: Subjec
     let (at_least, gossip, over) = (Generation(1), None, None);
     let (ended, process, slots) = (true, None, 2);
     let (node, handlers) = (node("w"), wide.clone());
-    let wider = Register { node, at_least, gossip, over, ended, process, slots, handlers };
+    let wider =
+        Register { node, at_least, gossip, over, ended, process, slots, handlers, term: None };
     ask(&t.store, wider).await.unwrap();
     assert_eq!(unserved(&[wide.digest()]).await, []);
     for (set, found) in [(wide.clone(), Some(wide)), (set(&["x"]), None)] {

@@ -27,6 +27,7 @@ mod periodic;
 mod prerequisites;
 mod queues;
 mod reads;
+mod relay;
 mod replay;
 mod resume;
 mod retention;
@@ -36,6 +37,7 @@ mod search;
 mod serial;
 mod served;
 mod steps;
+mod stuck;
 mod transfers;
 mod turns;
 mod unwinding;
@@ -68,6 +70,9 @@ macro_rules! cases {
 }
 
 cases! {
+    relay {
+        parcels_are_taken_once_in_batches_or_returned,
+    }
     inserts {
         an_insert_sent_again_writes_nothing,
         one_duplicate_does_not_stop_the_others,
@@ -79,6 +84,11 @@ cases! {
         each_tenant_has_a_job_of_its_own_of_a_unique_key,
         a_job_is_inserted_claimed_only_when_asked_and_due,
         accepting_needs_no_lease_but_claiming_does,
+    }
+    stuck {
+        a_job_that_keeps_failing_is_found_among_sleeping_ones,
+        a_key_is_blocked_only_by_a_job_that_is_not_about_to_run,
+        a_singleton_without_a_node_is_reported_until_it_is_dismissed,
     }
     actor_admin {
         actors_are_listed_if_they_have_a_state_or_a_message,
@@ -316,6 +326,7 @@ cases! {
     search {
         a_search_finds_each_job_under_one_status,
         a_search_has_what_its_query_names,
+        a_search_finds_the_jobs_of_an_interval,
         a_search_finds_flows_by_version,
         halted_flows_are_found_and_resumed,
         search_text_is_literal_and_ignores_case,

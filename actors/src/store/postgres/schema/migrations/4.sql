@@ -28,6 +28,16 @@ CREATE TABLE meshwork.undoers (
 );
 CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
 
+-- The traffic between nodes that cannot reach each other.
+CREATE TABLE meshwork.parcels (
+    sender text COLLATE "C" NOT NULL,
+    nth bigint NOT NULL,
+    receiver text COLLATE "C" NOT NULL,
+    at_ms bigint NOT NULL,
+    payload bytea NOT NULL,
+    PRIMARY KEY (sender, nth)
+);
+
 -- The jobs with the origin of actors' timers, and the times at which they were first due.
 CREATE TABLE meshwork.timers (
     job uuid NOT NULL,
@@ -138,9 +148,13 @@ ALTER TABLE meshwork.job_states
 
 -- Whether an open wait is quiet, as `protocol/src/store/resume.rs` defines it.
 ALTER TABLE meshwork.steps ADD COLUMN is_quiet boolean;
+-- For operators: how long a step's work ran, when a wait was answered, and whether a step registered a compensation.
+ALTER TABLE meshwork.steps ADD COLUMN ran_ms bigint, ADD COLUMN answered_ms bigint, ADD COLUMN has_undo boolean;
 
 -- The last generation that a process of version 4 or later has registered.
 ALTER TABLE meshwork.nodes ADD COLUMN generation_of_4 bigint;
+-- The lease term of that generation.
+ALTER TABLE meshwork.nodes ADD COLUMN term_ms bigint;
 
 -- The `seq` of the step that has received a signal. Null if that happened before this migration.
 ALTER TABLE meshwork.mail ADD COLUMN read_by bigint;
