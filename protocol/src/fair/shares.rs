@@ -6,10 +6,6 @@
 //! tenant starts just under one job after the tenant that was served last. It therefore goes before
 //! a flood, but gains nothing by being idle, and a stream of new tenants starves nobody.
 //!
-//! A tenant that has used more than the others has a *debt*. While it is idle, the debt shrinks by
-//! the slot time that the others could have used. Otherwise one slow job would put its tenant behind
-//! thousands of short ones that the store delivers too slowly to fill the slots.
-//!
 //! A running job cannot be preempted, so tenants with long jobs must also *leave room*: one slot
 //! for each recently active tenant that has no backlog and no long job, up to an eighth of the
 //! slots. A tenant's jobs count as long until one of them has ended.
@@ -66,8 +62,6 @@ struct Account {
     position: u128,
     /// Refunds that would have moved the position below [`Shares::reached`].
     credit: u128,
-    /// How far the position was past [`Shares::reached`] at `active_at`.
-    debt: u128,
     /// The smoothed duration of the tenant's jobs.
     duration: Option<Duration>,
     running: usize,
@@ -135,7 +129,6 @@ struct Index {
     long_jobs: usize,
     needing_room: usize,
     not_short: usize,
-    weights: usize,
 }
 
 impl Index {
@@ -162,7 +155,6 @@ impl Index {
         recount(&mut self.long_jobs, Account::long);
         recount(&mut self.needing_room, |it| usize::from(it.needs_room()));
         recount(&mut self.not_short, |it| usize::from(!it.is_short()));
-        recount(&mut self.weights, |it| it.weight.max(1) as usize);
     }
 }
 
@@ -202,17 +194,10 @@ impl Shares {
             self.accounts.insert(tenant.clone(), account);
         }
         let (reached, entry_cost) = (self.reached, self.entry_cost.unwrap_or(UNMEASURED));
-        let (now, slots, weights) = (self.now, self.slots as u128, self.index.weights as u128);
         self.update(tenant, |account| {
-            let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
-            let cost = account.scaled(cost);
-            if let Some(since) = account.idle_since() {
-                let idle = Account::default().scaled(now.saturating_since(since));
-                let debt = account.debt.saturating_sub(idle * slots / weights);
-                account.position = account.position.min(reached + debt.max(cost));
-            }
             if !account.is_queued && account.stored.is_none() {
-                account.position = account.position.max(reached + cost);
+                let cost = account.duration.map_or(entry_cost, |own| own.min(entry_cost));
+                account.position = account.position.max(reached + account.scaled(cost));
                 account.credit = 0;
             }
         });
@@ -370,7 +355,6 @@ impl Shares {
         change(account);
         if old.idle_since().is_none() {
             account.active_at = self.now;
-            account.debt = account.position.saturating_sub(self.reached);
         }
         self.index.replace(tenant, Some(&old), Some(account));
         if account.position != old.position && self.moved.last() != Some(tenant) {
@@ -419,26 +403,6 @@ mod tests {
         shares.advance(Instant::ZERO + ms(3_600_000));
         let lead = shares.position(&a) - shares.join(&b, 1);
         assert_eq!(lead, Account::default().scaled(TENANT_ADVANCE_MAX - UNMEASURED));
-    }
-
-    #[test]
-    fn an_idle_tenants_debt_shrinks_by_the_slot_time_that_others_could_have_used() {
-        for stored in [None, Some(0)] {
-            for (slots, idle, debt) in [(8, 0, 800), (8, 100, 400), (1, 100, 750), (8, 200, 0)] {
-                let (mut shares, flood, quiet) = (Shares::default(), tenant("a"), tenant("b"));
-                shares.set_slots(slots);
-                shares.join(&flood, 1);
-                for (of, ran) in [(&flood, 1), (&quiet, 800)] {
-                    start(&mut shares, of, [0]);
-                    shares.finish(&job(0), Some(ms(ran)));
-                }
-                shares.set_stored(&quiet, stored);
-                shares.advance(Instant::ZERO + ms(idle));
-                let expected = Account::default().scaled(ms(debt).max(shares.entry_cost.unwrap()));
-                let lead = shares.join(&quiet, 1) - shares.reached;
-                assert_eq!(lead, expected, "{slots} slots, idle for {idle} ms");
-            }
-        }
     }
 
     #[test]
