@@ -387,7 +387,7 @@ impl Outcomes {
             for job in asked {
                 match rows.remove(&job).map(|row| row.recorded) {
                     Some(Some(success @ Recorded::Succeeded(_))) => {
-                        self.succeeded(now, job, success)
+                        self.succeeded(now, job, success);
                     }
                     Some(Some(other)) => self.answer_earlier(job, &Answer::Outcome(other)),
                     Some(None) => {}

@@ -117,6 +117,7 @@ mod tests {
                 JobState::Failed => sql!(FAILED),
                 JobState::Dead => sql!(DEAD),
                 JobState::Cancelled => sql!(CANCELLED),
+                _ => panic!("{state:?} has no name in SQL"),
             };
             assert_eq!(named, state.number().to_string());
             assert_eq!(sql!(FINISHED).contains(named), state.is_final());
