@@ -439,7 +439,13 @@ impl Host {
             let (ended, runs) = endings.into_iter().map(|it| (it.ended, it.run)).unzip();
             Request::Finish(Finish { ended, reassigned, runs })
         };
-        let open = |turns| {
+        let open = |mut turns: Vec<OpenTurn>| {
+            // Calls grow older while their read waits or is repeated.
+            for turn in &mut turns {
+                if let Some(actor) = self.busy.get(&turn.key) {
+                    turn.arrivals = actor.known.ages_ms(now);
+                }
+            }
             Request::Open(OpenTurns { owner: owner(), accepts: self.accepts.clone(), turns })
         };
         let requests = [

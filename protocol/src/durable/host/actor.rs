@@ -8,6 +8,7 @@ use crate::durable::seats::Lane;
 use crate::durable::turn::Ran;
 use crate::id::{JobId, NodeId};
 use crate::job::{Claim, ClaimedJob, Due, JobSpec};
+use crate::store::limits::TURN_MESSAGES_MAX;
 use crate::store::turns::{State, StateKey};
 use crate::time::Instant;
 
@@ -49,6 +50,12 @@ pub(super) struct Known {
 }
 
 impl Known {
+    /// Returns the ages of the stored calls that can be in the next turn.
+    pub(super) fn ages_ms(&self, now: Instant) -> Vec<(JobId, u64)> {
+        let arrivals = self.arrivals.iter().take(TURN_MESSAGES_MAX);
+        arrivals.map(|(job, since)| (*job, elapsed_ms(*since, now))).collect()
+    }
+
     /// Forgets the arrival of a message that has run, and of those before it.
     pub(super) fn forget_arrivals(&mut self, job: JobId) {
         if let Some(at) = self.arrivals.iter().position(|it| it.0 == job) {

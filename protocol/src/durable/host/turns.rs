@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use super::actor::{Actor, Cast, MUST_LEAD, Phase, Stirred, View, elapsed_ms};
+use super::actor::{Actor, Cast, MUST_LEAD, Phase, Stirred, View};
 use super::effect::{Effect, Event, Request};
 use crate::durable::limits::{CONFLICTS_MAX, SUSPECT_DELAY};
 use crate::durable::turn::{Ran, Task};
@@ -142,7 +142,6 @@ impl Host {
 
     fn open(&mut self, actor: &mut Actor) {
         let mut calls = actor.mailbox.iter().take(TURN_MESSAGES_MAX).map(|call| &call.job);
-        let arrivals = actor.known.arrivals.iter().take(TURN_MESSAGES_MAX);
         let request = OpenTurn {
             key: actor.key.clone(),
             known: actor.known.state.version,
@@ -150,7 +149,7 @@ impl Host {
             may_claim: self.may_claim(actor),
             followers: if actor.known.alone > 0 { 0 } else { TURN_MESSAGES_MAX - 1 },
             probe: calls.find(|job| self.clearance(job).is_none()).cloned(),
-            arrivals: arrivals.map(|(job, since)| (*job, elapsed_ms(*since, self.now))).collect(),
+            arrivals: Vec::new(),
         };
         actor.unreported = None;
         (actor.phase, actor.stirred) = (Phase::Opening(self.number()), Stirred::No);

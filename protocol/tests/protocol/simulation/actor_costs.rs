@@ -219,6 +219,26 @@ fn calls_and_a_timer_run_in_the_order_of_their_times() {
 }
 
 #[test]
+fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
+    for_seeds(10, |seed| {
+        let mut world = mesh(seed, small());
+        let arm = world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600, ticks: 1 });
+        world.run_for(ms(50));
+        let slow = world.message(0, Path::Call, to(0, 1_500), Deed::Write);
+        world.run_for(ms(50));
+        let waiting = world.message(0, Path::Call, to(0, 0), Deed::Write);
+        // The slow call ends during the outage, which is longer than its lead over the timer.
+        world.run_for(ms(1_400));
+        (0..3).for_each(|host| world.set_store_reachable(host, false));
+        world.run_for(ms(750));
+        (0..3).for_each(|host| world.set_store_reachable(host, true));
+        check(&mut world);
+        let order = [arm, slow, waiting, message_of_timer(arm.child("timer"))];
+        assert_eq!(order.map(|job| receipt(&mut world, job).unwrap().position), [0, 1, 2, 3]);
+    });
+}
+
+#[test]
 fn repeating_timer_backs_off_while_its_messages_die_in_crashes() {
     let mut world = mesh(1, small());
     let order = Order { max_attempts: 1, ..to(0, 300) };
