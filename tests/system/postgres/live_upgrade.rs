@@ -195,6 +195,25 @@ async fn the_next_migration_locks_every_table_and_view() {
     migrate_to(&options, &[MIGRATIONS, &[check]].concat()).await.unwrap();
 }
 
+#[actix::test]
+async fn views_keep_their_options() {
+    let set = "
+        ALTER VIEW meshwork.job SET (security_barrier);
+        DO $$ BEGIN IF current_setting('server_version_num')::integer >= 150000 THEN
+            ALTER VIEW meshwork.job SET (security_invoker);
+        END IF; END $$";
+    let list = "
+        SELECT relname, reloptions FROM pg_class
+        WHERE relnamespace = 'meshwork'::regnamespace AND relkind = 'v' AND reloptions IS NOT NULL";
+    for version in 1..MIGRATIONS.len() {
+        let name = released_database(&SERVER, version);
+        SERVER.ask(&name, set);
+        let before = SERVER.ask(&name, list);
+        migrate(&PostgresOptions::new(&SERVER.url(&name)).unwrap()).await.unwrap();
+        assert_eq!(SERVER.ask(&name, list), before, "from {version}");
+    }
+}
+
 const LOCK_WAITS: &str = "
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 

@@ -23,6 +23,8 @@ $$;
 
 DO $$ BEGIN
     PERFORM set_config('meshwork.objects_before', json_agg(o)::text, true) FROM meshwork.migration_objects() o;
+    PERFORM set_config('meshwork.view_options_before', coalesce(json_object_agg(c.oid, array_to_string(c.reloptions, ', '))::text, '{}'), true)
+    FROM pg_class c WHERE c.relnamespace = 'meshwork'::regnamespace AND c.relkind = 'v' AND c.reloptions IS NOT NULL;
 END $$;
 
 -- The other sessions' locks on a table or view.

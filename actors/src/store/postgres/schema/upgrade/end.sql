@@ -51,5 +51,20 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Replacing a view resets its options. Without `security_invoker`, its readers would bypass row-level security.
+DO $$
+DECLARE
+    it record;
+BEGIN
+    FOR it IN
+        SELECT c.relname, o.value FROM json_each_text(current_setting('meshwork.view_options_before')::json) o
+        JOIN pg_class c ON c.oid = o.key::oid
+        -- The application's own views are not locked.
+        WHERE c.oid IN (SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock')
+    LOOP
+        EXECUTE format('ALTER VIEW meshwork.%I SET (%s)', it.relname, it.value);
+    END LOOP;
+END $$;
+
 DROP FUNCTION meshwork.migration_objects, meshwork.migration_holders, meshwork.migration_give_up, meshwork.migration_stop_vacuums,
     meshwork.migration_try_lock, meshwork.migration_safe_until, meshwork.migration_lock;
