@@ -214,6 +214,27 @@ async fn views_keep_their_options() {
     }
 }
 
+#[actix::test]
+async fn the_grants_in_the_manual_suffice_before_and_after_an_upgrade() {
+    let grants = "
+        GRANT USAGE ON SCHEMA meshwork TO app; GRANT SELECT ON meshwork.job TO app;
+        REVOKE ALL ON ALL FUNCTIONS IN SCHEMA meshwork FROM PUBLIC;
+        DO $$ DECLARE it regprocedure; BEGIN
+            FOR it IN SELECT oid FROM pg_proc WHERE pronamespace = 'meshwork'::regnamespace
+                AND proname ~ '^(enqueue|enqueue_json|signal|reserve_keys|json_.*)$'
+            LOOP EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO app', it); END LOOP;
+        END $$";
+    for version in 2..MIGRATIONS.len() {
+        let name = released_database(&SERVER, version);
+        SERVER.ask(&name, grants);
+        let app = client("app", &name).await;
+        app.batch_execute(&enqueue_receiver()).await.unwrap();
+        app.batch_execute(&uses(version, "before").join(";")).await.unwrap();
+        migrate(&PostgresOptions::new(&SERVER.url(&name)).unwrap()).await.unwrap();
+        app.batch_execute(&uses(MIGRATIONS.len(), "after").join(";")).await.unwrap();
+    }
+}
+
 const LOCK_WAITS: &str = "
     SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
