@@ -1,11 +1,14 @@
 //! Reads the trace of a flow, and the pages of its children.
 
+use std::collections::BTreeSet;
+
 use meshwork_protocol::classify;
+use meshwork_protocol::flow::culprit::Culprit;
 use meshwork_protocol::flow::trace::{Bar, BarStatus, ChildPage, Family, Recording, Trace};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::store::kin::ReadKin;
-use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
+use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
 use meshwork_protocol::store::{CheckReplay, Describe, StoreResult};
 
 use super::Admin;
@@ -16,7 +19,7 @@ use super::reads::Inspection;
 pub struct Standing {
     /// The job's steps, signals, children and compensations.
     pub trace: Trace,
-    /// The flow that has started the job.
+    /// The flow that has started the job, as a child or a compensation.
     pub parent: Option<JobId>,
     /// Whether the job has been cancelled, although it may still be running.
     pub is_cancelled: bool,
@@ -31,17 +34,26 @@ impl Admin<'_> {
     pub async fn standing(self, found: &Inspection) -> StoreResult<Standing> {
         let (summary, job) = (&found.job.summary, found.job.summary.id);
         let kin = self.store.call(ReadKin { job }).await?;
+        let mut parent = kin.parent;
+        if parent.is_none() {
+            parent = self.store.call(FindCompensated { job }).await?;
+        }
         let mut retry_refusal = None;
         if matches!(summary.state, JobState::Dead | JobState::Cancelled) {
             let refusal = self.store.call(CheckReplay { jobs: vec![job] }).await?.pop();
             retry_refusal = refusal.map(|(_, refusal)| refusal.to_string());
         }
         let mut trace = Trace::default();
-        if !found.steps.is_empty() || !found.mailbox.is_empty() {
+        let culprit = Culprit::of(summary.state, &found.started_attempts);
+        if culprit.is_some() || !found.steps.is_empty() || !found.mailbox.is_empty() {
             // The steps come first, so that each has its times and its entries.
             let steps = self.flow(job).await?.steps;
             let times = self.store.call(ReadStepTimes { job }).await?;
             let ties = self.store.call(ReadTies { job }).await?;
+            let mut busy = BTreeSet::new();
+            if summary.state != JobState::Succeeded && ties.iter().any(|it| it.state.is_some()) {
+                busy = self.store.call(FindBusySteps { job }).await?;
+            }
             let recording = Recording {
                 job: summary,
                 steps: &steps,
@@ -49,12 +61,14 @@ impl Admin<'_> {
                 ties: &ties,
                 errors: &found.job.errors,
                 attempts: &found.started_attempts,
+                culprit,
+                busy: &busy,
                 is_retry_refused: retry_refusal.is_some() || found.job.replaced_by.is_some(),
             };
             trace = recording.trace();
             self.complete_bars(&mut trace.bars).await?;
         }
-        Ok(Standing { trace, parent: kin.parent, is_cancelled: kin.is_cancelled, retry_refusal })
+        Ok(Standing { trace, parent, is_cancelled: kin.is_cancelled, retry_refusal })
     }
 
     /// Reads a [page](Family::page) of a flow's children. Returns `None` for an unknown job.

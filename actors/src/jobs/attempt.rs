@@ -209,7 +209,10 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     {
         *after = own_backoff(&**runner, if has_renewed { 1 } else { job.attempt });
     }
-    if let Some(flow) = steps.get() {
+    if let Some(mut flow) = steps.get() {
+        if matches!(end, AttemptEnd::TimedOut { .. }) {
+            flow.journal.suspects.blame_interrupted();
+        }
         flow.journal.meet_deadline(&mut end, &job, runner.retry_policy(), extensions.now_ms());
     }
     match end {

@@ -26,6 +26,7 @@ use crate::jobs::attempt_log::{self, AttemptLog};
 use crate::jobs::hooks::{AttemptResult, Hooked, Hooks};
 use crate::jobs::messages::{Answered, Begin, NewHandler};
 use crate::jobs::runner::Handlers;
+use crate::runtime::clock::unix_ms;
 use crate::runtime::fair::{FairContext, FairExecutor};
 use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
@@ -102,6 +103,7 @@ impl TenantShard {
         let hooks = (!self.setup.hooks.is_empty()).then(|| self.setup.hooks.clone());
         // Boxed, because the task is moved several times and most nodes have no hooks.
         let hooks = hooks.map(|hooks| (hooks, Box::new(attempt.clone())));
+        let steps = attempt.steps.clone();
         let leased = Leased {
             identity: self.setup.identity.clone(),
             generation,
@@ -122,12 +124,18 @@ impl TenantShard {
                 return;
             }
             let hooked = hooks.map(|(hooks, attempt)| Box::new(Hooked::begin(hooks, *attempt)));
-            let log = AttemptLog::if_enabled();
+            let mut log = AttemptLog::if_enabled();
             let end = attempt_log::CURRENT.scope(log.clone(), leased).await;
+            let culprit = steps.get().and_then(|flow| flow.journal.suspects.culprit());
+            // The flow's subscription to hints ends before its next attempt can begin.
+            drop(steps);
             let result = AttemptResult::of(end.as_ref());
             of_attempt.record("outcome", result.name());
             if let Some(error) = result.error() {
                 traces::fail(&of_attempt, error);
+                if let Some(culprit) = culprit {
+                    log.get_or_insert_default().push(culprit.event(unix_ms()));
+                }
                 if let Some(log) = log.and_then(|it| it.to_json()) {
                     answers.send(Input::Logged { serial, log });
                 }

@@ -29,7 +29,7 @@ use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
+use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -155,6 +155,8 @@ store_handle! {
     kin: ReadKin,
     step_times: ReadStepTimes,
     ties: ReadTies,
+    busy_steps: FindBusySteps,
+    compensated: FindCompensated,
     transfer: Transfer,
     retake: Retake,
     release: Release,

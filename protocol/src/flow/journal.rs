@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::branches::{Branches, NEW, State};
+use super::culprit::{Culprit, Suspects};
 use super::error::StepError;
 use super::missed::{Expected, Question};
 use super::notes::{Failure, History, Note, StoredFailure, Unsent, is_notes};
@@ -129,6 +130,8 @@ pub struct Journal {
     pub deadline_ms: Option<u64>,
     /// Whether a step has made this attempt the job's first.
     pub has_renewed: bool,
+    /// Where the attempt has failed, for operators.
+    pub suspects: Suspects,
     steps: BTreeMap<Arc<str>, Entry>,
     history: History,
     /// The ranks of the results and failures that have not been replayed.
@@ -169,6 +172,7 @@ impl Journal {
             branches: Branches::new(),
             deadline_ms: None,
             has_renewed: false,
+            suspects: Suspects::default(),
             steps: BTreeMap::new(),
             unreplayed: failures()
                 .map(|it| it.rank)
@@ -243,6 +247,7 @@ impl Journal {
         if matches!(kind, Kind::Work | Kind::Undoable) {
             self.follow_setbacks(name, &within);
         }
+        self.suspects.unfinished.clear();
         self.setbacks.go_on(kind == Kind::Wait);
         if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
@@ -464,12 +469,20 @@ impl Journal {
 
     /// Notes that the handler gets the result of a step.
     pub fn pass(&mut self, name: &str) {
+        self.suspects.unfinished.clear();
         let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
         if !self.history.ranks.contains_key(name) {
             self.unsent.pass(name.into(), is_concurrent);
         }
         let entry = self.steps.insert(name.into(), Entry::Passed);
         self.branches.has_advanced |= !matches!(entry, Some(Entry::Stored(..)));
+    }
+
+    /// Notes how long the work of a step has run, before the handler [leaves](Self::leave) the step.
+    pub fn end_work(&mut self, name: &str, ran_ms: u64) {
+        if matches!(self.steps.get(name), Some(Entry::Running(_))) {
+            self.suspects.unfinished.push(Culprit { step: name.into(), ran_ms: Some(ran_ms) });
+        }
     }
 
     /// Notes that the handler has left a step. If the step was never sent, its name is free again.

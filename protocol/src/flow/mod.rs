@@ -16,6 +16,7 @@
 
 mod branches;
 pub mod cache;
+pub mod culprit;
 mod error;
 mod idle;
 mod journal;

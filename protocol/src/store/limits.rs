@@ -183,6 +183,9 @@ pub const LISTED_MAIL_MAX: usize = 100;
 /// The entries of a mailbox that a trace covers: all children, and the signals and compensations of a run.
 pub const TRACED_MAIL_MAX: usize = CHILDREN_MAX + 4 * STEPS_MAX;
 
+/// The descendants that a trace checks before it offers a rewind. Each costs a few lookups per refresh.
+pub const TRACED_DESCENDANTS_MAX: usize = 2_000;
+
 /// The children on one page of a trace, which fit on a screen.
 pub const TRACED_CHILDREN_MAX: usize = 20;
 

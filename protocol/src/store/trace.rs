@@ -1,6 +1,6 @@
 //! The requests that read when the parts of a flow began and ended. Only operators send them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::mailbox::Source;
@@ -44,6 +44,45 @@ pub struct ReadTies {
 impl Request for ReadTies {
     /// Oldest first.
     type Response = Vec<Tied>;
+}
+
+/// Finds the steps of a flow that have [busy](super::unwinding) descendants, among the nearest
+/// [`TRACED_DESCENDANTS_MAX`](super::limits::TRACED_DESCENDANTS_MAX).
+#[derive(Clone, Debug)]
+pub struct FindBusySteps {
+    /// The flow.
+    pub job: JobId,
+}
+
+impl Request for FindBusySteps {
+    /// The sources of those steps' children, which may be adopted.
+    type Response = BTreeSet<Source>;
+}
+
+/// Finds the flow whose compensation a job is.
+///
+/// A derived id has the timestamp of the flow's id, so this needs no index of its own. A database checks
+/// at most [`TRACED_MAIL_MAX`](super::limits::TRACED_MAIL_MAX) jobs with that timestamp.
+#[derive(Clone, Debug)]
+pub struct FindCompensated {
+    /// The job that may be a compensation.
+    pub job: JobId,
+}
+
+impl FindCompensated {
+    /// Returns the lowest and the highest id that the flow can have.
+    pub fn bounds(&self) -> [JobId; 2] {
+        const TIMESTAMP_BYTES: usize = 6;
+        [0, u8::MAX].map(|filler| {
+            let mut bytes = *self.job.as_bytes();
+            bytes[TIMESTAMP_BYTES..].fill(filler);
+            JobId::from_bytes(bytes)
+        })
+    }
+}
+
+impl Request for FindCompensated {
+    type Response = Option<JobId>;
 }
 
 /// A signal, a child or a compensation.

@@ -181,6 +181,7 @@ impl<'a> Running<'a> {
             let is_retry = fault == Fault::Store;
             return Err(if is_retry { JobError::retry(error) } else { refusal(self.cx, error) });
         }
+        flow(self.cx).journal.suspects.blame(self.name);
         flow(self.cx).journal.stop(Stop::Fault(fault, error.to_string()));
         self.block().await
     }
@@ -281,9 +282,12 @@ impl<'a> Running<'a> {
         Ok(value)
     }
 
+    fn ran_ms(&self) -> Option<u64> {
+        self.began_ms.map(|began_ms| now_ms(self.cx).saturating_sub(began_ms))
+    }
+
     pub(super) fn request(&self, value: StepValue) -> SaveStep {
-        let ran_ms = self.began_ms.map(|began_ms| now_ms(self.cx).saturating_sub(began_ms));
-        SaveStep { ran_ms, ..SaveStep::new(self.cx.0.job.claim(), self.name, value) }
+        SaveStep { ran_ms: self.ran_ms(), ..SaveStep::new(self.cx.0.job.claim(), self.name, value) }
     }
 
     /// Sends the step to the store. A refusal ends the attempt.
@@ -357,6 +361,9 @@ impl Drop for Running<'_> {
         let now = flow.now();
         if self.is_announced {
             flow.journal.abort_undoable(self.name);
+        }
+        if let Some(ran_ms) = self.ran_ms() {
+            flow.journal.end_work(self.name, ran_ms);
         }
         flow.journal.leave(now, self.name);
         let waker = flow.parked.remove(self.name);

@@ -51,8 +51,64 @@ async fn order(Order(parts): Order, cx: JobContext) -> Result<(), JobError> {
     cx.sleep("cool off", HOUR).await
 }
 
+/// Stops in the named way.
+#[derive(Serialize, Deserialize)]
+struct Parcel(String);
+
+impl Job for Parcel {
+    const NAME: &'static str = "parcel";
+    type Output = ();
+}
+
+async fn parcel(Parcel(way): Parcel, cx: JobContext) -> Result<(), JobError> {
+    let way = way.as_str();
+    if way == "parent" {
+        cx.start_children("orders", [Enqueue::new(&Order(0))]).await?;
+    }
+    let ship = async {
+        assert_ne!(way, "panic");
+        if way == "timeout" {
+            std::future::pending::<()>().await;
+        }
+        Err::<(), _>(JobError::permanent("no carrier"))
+    };
+    let shipped = cx.step("ship", ship).await;
+    if way == "error" {
+        return shipped;
+    }
+    cx.step("notify", async { Ok(()) }).await?;
+    if way == "late" { shipped } else { Err(JobError::permanent("gave up")) }
+}
+
+async fn check_stops(api: &Api) {
+    for (way, step, is_after) in [
+        ("error", "ship", false),
+        ("panic", "ship", false),
+        ("timeout", "ship", false),
+        ("late", "ship", false),
+        ("parent", "notify", true),
+    ] {
+        let timeout = if way == "timeout" { "200ms" } else { "1h" };
+        let job =
+            json!({ "handler": "parcel", "arguments": way, "max_attempts": 1, "timeout": timeout });
+        let detail = format!("GET /jobs/{}", api.enqueue(job).await);
+        api.until(&detail, "/status", "dead").await;
+        let job = api.ok(&detail).await;
+        assert_eq!(job["trace"]["stop"], json!({ "step": step, "is_after": is_after }), "{way}");
+        assert_eq!(bar(&job, "ship")["status"], "failed", "{way}");
+        if way == "parent" {
+            // The child has a compensation, so its step cannot be discarded.
+            let child = format!("GET /jobs/{}", text(&bar(&job, "orders")["job"]));
+            api.until(&child, "/waiting", "waiting for the signal `line`").await;
+            let job = api.ok(&detail).await;
+            assert!(bar(&job, "orders")["rewind"].is_null());
+            assert_eq!(bar(&job, "notify")["rewind"]["steps"], 1);
+        }
+    }
+}
+
 async fn serve(store: Store) -> Shop {
-    let node = Mesh::builder("a").status_socket(None).store(store).job(order).job(part);
+    let node = Mesh::builder("a").status_socket(None).store(store).job(order).job(part).job(parcel);
     Shop::serve(node.start().await.unwrap(), |access| access.redact_fields(["pin"]))
 }
 
@@ -119,6 +175,8 @@ async fn check_trace(api: &Api) -> String {
     api.until(&detail, "/trace/bars/8/status", "succeeded").await;
     let job = api.ok(&detail).await;
     assert_eq!(bar(&job, "refund")["subject"], "part");
+    let refund = format!("GET /jobs/{}", text(&bar(&job, "refund")["job"]));
+    assert_eq!(api.ok(&refund).await["parent"]["id"], id);
     assert_eq!(bar(&job, "cool off")["status"], "abandoned");
     assert_eq!(json!([job["actions"], bar(&job, "charge")["rewind"]]), json!([["delete"], null]));
     id
@@ -164,6 +222,7 @@ async fn check_database(place: &Place, db: &str) {
     let shop = serve(db.parse().unwrap()).await;
     let id = check_trace(&shop.api).await;
     check_search(&shop.api).await;
+    check_stops(&shop.api).await;
     let tree = place.run(0, &format!("meshwork jobs {id} --db '{db}'"));
     for line in [
         "├─ children parts: 1 dead, 21 succeeded",
@@ -182,6 +241,7 @@ async fn flows_are_traced_and_found_in_memory() {
     let shop = serve(Store::memory()).await;
     check_trace(&shop.api).await;
     check_search(&shop.api).await;
+    check_stops(&shop.api).await;
 }
 
 #[actix::test]

@@ -37,7 +37,7 @@ async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
         assert_ne!(cx.node().as_str(), "bad", "no carrier is configured");
         Ok(())
     };
-    cx.step_with_undo("ship", ship, |_| charge("recall")).await
+    cx.step("ship", ship).await
 }
 
 async fn fits_every_screen(tab: &Tab, name: &str) {

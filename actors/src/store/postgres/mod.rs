@@ -100,7 +100,7 @@ use meshwork_protocol::store::schedules::{ReadSchedules, SwapSchedule};
 use meshwork_protocol::store::search::{Describe, ReadHorizon, Scan};
 use meshwork_protocol::store::steps::{ReadSteps, SaveStep};
 use meshwork_protocol::store::stuck::FindStuck;
-use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies};
+use meshwork_protocol::store::trace::{FindBusySteps, FindCompensated, ReadStepTimes, ReadTies};
 use meshwork_protocol::store::turns::{CommitTurn, ReadTurn};
 use meshwork_protocol::store::{
     Cancel, CancelledDependants, CheckReplay, ClaimDue, ClaimsOf, CountJobs, Finish, Foretell,
@@ -323,7 +323,7 @@ tasks! {
     Leases, Write: ReadCensus, CheckWrites, ReadAttempts, ReadKin, PeekSignals, ReadEvents;
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
-    Bulk, Write: ReadStepTimes, ReadTies;
+    Bulk, Write: ReadStepTimes, ReadTies, FindBusySteps, FindCompensated;
     // These follow the changes that the node sent before them.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
     // A report never delays a renewal, and does not keep the bulk connection open.

@@ -1,16 +1,19 @@
 //! Reads the times of a flow's steps, and the states of its children.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
-use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_MAIL_MAX};
+use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
 use meshwork_protocol::store::mailbox::Source;
-use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome};
+use meshwork_protocol::store::trace::{
+    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+};
 use tokio_postgres::Row;
 
 use super::reads::Read;
-use super::rows::{RowError, millis, unsigned, uuid};
+use super::rows::{RowError, job_id, millis, unsigned, uuid};
 use super::step::{Step, step};
 
 const TIMES: &str = "
@@ -29,6 +32,21 @@ const TIES: &str = "
     ) m LEFT JOIN LATERAL (
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $3";
+
+/// The condition is that of `meshwork.lock_discarded`.
+const BUSY: &str = "
+    WITH RECURSIVE family (source, id) AS (
+        SELECT m.source, m.child FROM meshwork.mail m WHERE m.job = $1 AND m.is_attached
+        UNION ALL SELECT f.source, c.child FROM family f
+        CROSS JOIN LATERAL (SELECT m.child FROM meshwork.mail m WHERE m.job = f.id AND m.is_attached OFFSET 0) c
+    ) SELECT d.source FROM (SELECT source, id FROM family LIMIT $2) d
+    LEFT JOIN LATERAL (SELECT s.state, s.started, s AS whole FROM meshwork.job_states s WHERE s.id = d.id OFFSET 0) s ON true
+    WHERE s.state = {CLAIMED} AND s.started IS NOT NULL OR meshwork.owes(d.id, s.whole)";
+
+const COMPENSATED: &str = "
+    SELECT s.id FROM (SELECT id, has_steps FROM meshwork.job_states WHERE id BETWEEN $1 AND $2 ORDER BY id LIMIT $4) s
+    WHERE s.has_steps AND EXISTS (SELECT FROM meshwork.mail m WHERE m.job = s.id AND m.source LIKE 'undo %' AND m.id = $3::text OFFSET 0)
+    LIMIT 1";
 
 fn optional(row: &Row, at: usize) -> Result<Option<u64>, RowError> {
     Ok(row.try_get::<_, Option<i64>>(at)?.map(|n| n.max(0).unsigned_abs()))
@@ -78,5 +96,27 @@ impl Read for ReadTies {
             })
         };
         rows.iter().map(tied).collect()
+    }
+}
+
+impl Read for FindBusySteps {
+    fn query(&self) -> Step<'_> {
+        step!(BUSY, uuid(&self.job), TRACED_DESCENDANTS_MAX as i64)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<BTreeSet<Source>, RowError> {
+        rows.iter().map(|row| Ok(Source(row.try_get(0)?))).collect()
+    }
+}
+
+impl Read for FindCompensated {
+    fn query(&self) -> Step<'_> {
+        let [low, high] = self.bounds();
+        step!(COMPENSATED, uuid(&low), uuid(&high), self.job.to_string(), TRACED_MAIL_MAX as i64)
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Option<JobId>, RowError> {
+        let Some(row) = rows.first() else { return Ok(None) };
+        Ok(Some(job_id(row.try_get(0)?)))
     }
 }

@@ -1,17 +1,22 @@
 //! Reads the times of a flow's steps, and the states of its children.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::clock::{ClockKind, DueTime};
-use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_MAIL_MAX};
+use meshwork_protocol::store::limits::{HALT_HORIZON, TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
 use meshwork_protocol::store::mailbox::Source;
-use meshwork_protocol::store::trace::{ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome};
-use rusqlite::Row;
+use meshwork_protocol::store::trace::{
+    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+};
+use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
 use super::database::Tx;
 use super::operation::{Operation, Precedence, Reply};
 use super::reads::state;
+use super::unwinding::{is_busy, member};
 
 const TIMES: &str = "
     SELECT name, ran_ms, answered_ms, wake_ms, has_undo IS 1 FROM meshwork_steps WHERE job = (SELECT seq FROM jobs WHERE id = ?1)";
@@ -21,6 +26,18 @@ const TIES: &str = sql!("
         s.state IS " FAILED " AND s.due_ms > ?2
     FROM meshwork_mail m INDEXED BY meshwork_mailboxes LEFT JOIN job_states s ON s.seq = m.child AND m.source GLOB 'children *'
     WHERE m.job = (SELECT seq FROM jobs WHERE id = ?1) AND m.source NOT GLOB 'adopted*' ORDER BY m.seq LIMIT ?3");
+const DESCENDANTS: &str = "
+    WITH RECURSIVE family (child, id, source) AS (
+        SELECT child, id, source FROM meshwork_mail INDEXED BY meshwork_mailboxes
+        WHERE job = (SELECT j.seq FROM jobs j WHERE j.id = ?1) AND is_attached
+        UNION ALL SELECT m.child, m.id, f.source FROM family f
+        CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = f.child WHERE m.is_attached
+        LIMIT ?2
+    ) SELECT child, id, source FROM family";
+const COMPENSATED: &str = "
+    SELECT j.id FROM (SELECT seq, id FROM jobs WHERE id BETWEEN ?1 AND ?2 LIMIT ?4) j
+    CROSS JOIN meshwork_mail m INDEXED BY meshwork_mailboxes ON m.job = j.seq
+    WHERE m.source GLOB 'undo *' AND m.id = ?3";
 
 fn optional(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<u64>> {
     Ok(row.get::<_, Option<i64>>(at)?.map(i64::unsigned_abs))
@@ -75,5 +92,33 @@ impl Operation for ReadTies {
                 })
             })?;
         ties.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+impl Operation for FindBusySteps {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(DESCENDANTS)?;
+        let mut rows = read.query((self.job.as_bytes(), TRACED_DESCENDANTS_MAX as i64))?;
+        let mut busy = BTreeSet::new();
+        while let Some(row) = rows.next()? {
+            if is_busy(tx, &member(row)?)? {
+                busy.insert(Source(row.get(2)?));
+            }
+        }
+        Ok(Ok(busy))
+    }
+}
+
+impl Operation for FindCompensated {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let [low, high] = self.bounds();
+        let values =
+            (low.as_bytes(), high.as_bytes(), self.job.to_string(), TRACED_MAIL_MAX as i64);
+        let mut read = tx.connection.prepare_cached(COMPENSATED)?;
+        read.query_row(values, |row| row.get(0).map(JobId::from_bytes)).optional().map(Ok)
     }
 }

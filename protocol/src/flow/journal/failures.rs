@@ -206,7 +206,11 @@ impl Journal {
         let is_stale =
             !has_new_outcome && !causes.is_empty() && causes.iter().all(|it| it.is_stale);
         let mut blame = Blame { fault, is_stale, signals: Vec::new() };
+        if matches!(end, AttemptEnd::Panicked(_) | AttemptEnd::TimedOut { .. }) {
+            self.suspects.blame_interrupted();
+        }
         for it in causes {
+            self.suspects.blame(&it.step);
             let is_signal = matches!(it.cause, Cause::Signal(_));
             let fault = if is_signal { Fault::Undecodable } else { Fault::Mistake };
             blame.fault = blame.fault.max(it.is_mistake.then_some(fault));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::bars::{Bar, BarKind, BarStatus, Rewinding, Shown, StopPoint, Trace};
 use super::family::{Family, arrival};
+use crate::flow::culprit::Culprit;
 use crate::flow::journal::DEADLINE_STEP;
 use crate::flow::notes::{Placed, UNFINISHED, placed};
 use crate::job::JobState;
@@ -30,6 +31,10 @@ pub struct Recording<'a> {
     pub errors: &'a [AttemptError],
     /// The starts of the last attempts.
     pub attempts: &'a [AttemptRecord],
+    /// The step at which the last attempt has failed, unless the flow has resumed since.
+    pub culprit: Option<Culprit>,
+    /// The sources of children whose families prevent a rewind.
+    pub busy: &'a BTreeSet<Source>,
     /// Whether the store would refuse to retry the job.
     pub is_retry_refused: bool,
 }
@@ -52,6 +57,14 @@ impl Recording<'_> {
             bars.extend([bar].into_iter().chain(registration).map(|bar| (at_ms, bar)));
         }
         bars.extend(self.ties.iter().filter_map(|it| Some((it.at_ms, self.signal(it)?))));
+        if let Some(Culprit { step, ran_ms }) = &self.culprit
+            && !names.contains(step)
+            && let Some(failure) = self.errors.last()
+        {
+            let mut bar = Bar::moment(BarKind::Step, step, BarStatus::Failed, failure.at_ms);
+            bar.start_ms = failure.at_ms.saturating_sub(ran_ms.unwrap_or(0));
+            bars.push((failure.at_ms.max(at_ms), bar));
+        }
         bars.extend(self.errors.iter().map(|it| (it.at_ms, self.attempt(it))));
         bars.sort_by_key(|(at_ms, _)| *at_ms);
         let compensations = self.ties.iter().rev().filter_map(compensation);
@@ -184,7 +197,11 @@ impl Recording<'_> {
         let (mut sum, mut later) = (Rewinding::default(), steps.iter().rev().peekable());
         for (position, stored) in self.steps.iter().enumerate().rev() {
             let children = family.children(&stored.name);
-            if children.iter().any(|it| it.is_attached && it.state == Some(JobState::Running)) {
+            let source = Source::of_step(&stored.name, Tie::Attached);
+            if self.busy.contains(&source)
+                || self.busy.contains(&source.adopted())
+                || children.iter().any(|it| it.is_attached && it.state == Some(JobState::Running))
+            {
                 break;
             }
             sum.children += children.iter().filter(|it| it.is_attached).count();
@@ -196,8 +213,12 @@ impl Recording<'_> {
         rewinds
     }
 
-    /// Finds the step that the job's error names, or that has not finished, or else the last one.
+    /// Returns the culprit. Without one, finds the step that the job's error names, or that has not
+    /// finished, or else the last one.
     fn stop(&self, steps: &[Placed]) -> Option<StopPoint> {
+        if let Some(culprit) = &self.culprit {
+            return Some(StopPoint { step: culprit.step.clone(), is_after: false });
+        }
         let has_stopped = matches!(self.job.state, JobState::Failed | JobState::Dead);
         let error = self.job.error.as_deref().filter(|_| has_stopped)?;
         let newest_first = || steps.iter().rev().map(|it| &it.step);

@@ -1,15 +1,19 @@
 //! Reads the times of a flow's steps, and the states of its children, from the in-memory table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::letters::{Content, Letter};
 use super::step_list::StoredStep;
 use super::{Apply, JobTable};
+use crate::id::JobId;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
-use crate::store::limits::TRACED_MAIL_MAX;
-use crate::store::trace::{ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome};
+use crate::store::limits::{TRACED_DESCENDANTS_MAX, TRACED_MAIL_MAX};
+use crate::store::mailbox::Source;
+use crate::store::trace::{
+    FindBusySteps, FindCompensated, ReadStepTimes, ReadTies, StepTimes, Tied, state_of_outcome,
+};
 
 impl Apply<ReadStepTimes> for JobTable {
     fn apply(
@@ -59,5 +63,40 @@ impl Apply<ReadTies> for JobTable {
         };
         let letters = self.rows[seq].mail.iter().filter(|letter| !letter.source.is_adopted());
         Ok(letters.take(TRACED_MAIL_MAX).map(tied).collect())
+    }
+}
+
+impl Apply<FindBusySteps> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &FindBusySteps) -> StoreResult<BTreeSet<Source>> {
+        let mut busy = BTreeSet::new();
+        let Some(seq) = self.seqs.get(&m.job) else { return Ok(busy) };
+        let mut family: VecDeque<_> = self.rows[seq]
+            .mail
+            .iter()
+            .filter_map(|it| Some((&it.source, it.attached()?)))
+            .collect();
+        for _ in 0..TRACED_DESCENDANTS_MAX {
+            let Some((source, (seq, id))) = family.pop_front() else { break };
+            if self.is_busy(seq, &id) {
+                busy.insert(source.clone());
+            } else if let Some(row) = self.rows.get(&seq) {
+                let room = TRACED_DESCENDANTS_MAX.saturating_sub(family.len());
+                family.extend(
+                    row.mail.iter().filter_map(|it| Some((source, it.attached()?))).take(room),
+                );
+            }
+        }
+        Ok(busy)
+    }
+}
+
+impl Apply<FindCompensated> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &FindCompensated) -> StoreResult<Option<JobId>> {
+        let is_entry =
+            |it: &Letter| matches!(&it.content, Content::Undo(job) if job.spec.id == m.job);
+        let flow = self.seqs.iter().find(|&(id, seq)| {
+            id.unix_ms() == m.job.unix_ms() && self.rows[seq].mail.iter().any(is_entry)
+        });
+        Ok(flow.map(|(id, _)| *id))
     }
 }

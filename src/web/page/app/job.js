@@ -128,7 +128,7 @@ export function JobView({ id, listUrl }) {
     loaded(resource, (job) => h(Fragment, null,
       h(Card, { title: [job.handler, " ", statusBadge(job)], tools: h("div", { class: "tools" }, jobButtons(job, () => replace(listUrl))) },
         h("code", { class: "whole-id" }, job.id),
-        job.parent && h("p", { id: "parent" }, `Child of ${job.parent.handler} `, jobLink(job.parent.id), " ", statusBadge(job.parent)),
+        job.parent && h("p", { id: "parent" }, `Started by ${job.parent.handler} `, jobLink(job.parent.id), " ", statusBadge(job.parent)),
         job.error && job.status !== "succeeded" &&
           h("pre", { id: "error", tabIndex: 0, class: `callout ${job.status === "cancelled" ? "muted" : "red"}` }, job.error),
         stopLine(job),

@@ -1,0 +1,71 @@
+//! Finds the step at which an attempt has failed.
+//!
+//! Such a step is not stored, because it has to run again. Its name is the last event of the attempt's
+//! log instead, which costs no further write and has no effect on a replay.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::job::JobState;
+use crate::store::attempts::AttemptRecord;
+
+const TARGET: &str = "meshwork::failed_step";
+
+/// The step at which an attempt has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Culprit {
+    /// The name of the step.
+    pub step: Arc<str>,
+    /// How long its work ran, if that is known.
+    pub ran_ms: Option<u64>,
+}
+
+impl Culprit {
+    /// Returns the event for the attempt's log. It is a stored format.
+    pub fn event(&self, at_ms: u64) -> String {
+        let fields =
+            json!({ "message": "failed at a step", "step": self.step, "ran_ms": self.ran_ms });
+        json!({ "at_ms": at_ms, "level": "INFO", "target": TARGET, "fields": fields }).to_string()
+    }
+
+    /// Returns the step at which a job in `state` has stopped, if its last attempt names one.
+    pub fn of(state: JobState, attempts: &[AttemptRecord]) -> Option<Self> {
+        let last =
+            attempts.last().filter(|_| matches!(state, JobState::Failed | JobState::Dead))?;
+        let events: Vec<Value> = serde_json::from_str(last.log.as_deref()?).ok()?;
+        Self::deserialize(&events.iter().rfind(|it| it["target"] == TARGET)?["fields"]).ok()
+    }
+}
+
+/// The steps at which a running attempt may fail.
+#[derive(Debug, Default)]
+pub struct Suspects {
+    /// The work that has ended without a result since the handler last reached or passed a step.
+    pub(super) unfinished: Vec<Culprit>,
+    culprit: Option<Culprit>,
+}
+
+impl Suspects {
+    /// Makes `step` the culprit, unless there is one already.
+    pub fn blame(&mut self, step: &str) {
+        if self.culprit.is_none() && !step.is_empty() {
+            let work = self.unfinished.iter().find(|it| *it.step == *step);
+            self.culprit =
+                Some(Culprit { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
+        }
+    }
+
+    /// Blames the work that a panic or a timeout has dropped first, which is the innermost.
+    pub fn blame_interrupted(&mut self) {
+        if self.culprit.is_none() {
+            self.culprit = self.unfinished.first().cloned();
+        }
+    }
+
+    /// Returns the step that has been blamed.
+    pub fn culprit(&self) -> Option<Culprit> {
+        self.culprit.clone()
+    }
+}
