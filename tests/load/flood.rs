@@ -32,7 +32,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Calls of the flood that are in flight at once: `Enqueue`, and then those that await outcomes.
 const CALLERS: usize = 512;
 
-/// Each of a quiet job's commits can wait for one of all [`CALLERS`], so the flood must be many times that.
+/// Returns the size of the flood. It is many times [`CALLERS`], because each commit of a quiet
+/// tenant's job can wait behind that many enqueues.
 fn flood_jobs() -> usize {
     let default = if cfg!(debug_assertions) { sized(20_000, 40_000) } else { 200_000 };
     std::env::var("MESHWORK_FLOOD_JOBS").map_or(default, |jobs| jobs.parse().unwrap())
