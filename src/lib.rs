@@ -208,6 +208,7 @@ mod durable;
 mod follow;
 mod handler;
 mod links;
+pub mod live;
 #[cfg(feature = "logs")]
 pub mod logs;
 #[cfg(feature = "metrics")]

@@ -16,6 +16,7 @@ pub mod admin;
 pub mod courier;
 pub mod durable;
 pub mod jobs;
+pub mod live;
 pub mod membership;
 #[cfg(target_os = "linux")]
 pub mod passes;

@@ -36,6 +36,7 @@ pub mod job;
 pub mod jobs;
 pub mod limits;
 pub mod links;
+pub mod live;
 pub mod load;
 pub mod machine;
 pub mod member;

@@ -15,6 +15,7 @@ use meshwork_protocol::limits::LOOKUP_TURNS_MAX;
 use meshwork_protocol::store::StoreError;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::live::ClientLive;
 use super::outcomes::{self, Awaited};
 use crate::node::{Store, StoreKind};
 
@@ -24,6 +25,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 /// The client's end of the thread, which stops when this is closed or dropped.
 pub(super) struct Connection {
     pub(super) store: StoreHandle,
+    pub(super) live: ClientLive,
     pub(super) awaits: mpsc::Sender<Awaited>,
     /// The jobs that this client has cancelled, which its callers may await.
     pub(super) cancelled: mpsc::Sender<JobId>,
@@ -61,10 +63,11 @@ impl Connection {
                 Ok(started) => started,
                 Err(error) => return drop(opened.send(Err(error))),
             };
+            let (live, route) = ClientLive::start(&store, &name, notices.is_some());
             // If the caller has given up, the channels below are closed too.
-            drop(opened.send(Ok(store.clone())));
+            drop(opened.send(Ok((store.clone(), live))));
             tokio::select! {
-                () = outcomes::serve(&store, name, notices, awaited, cancellations) => {}
+                () = outcomes::serve(&store, name, notices, &route, awaited, cancellations) => {}
                 _ = closing.changed() => {}
             }
             if is_own {
@@ -75,8 +78,8 @@ impl Connection {
         thread.spawn(|| System::new().block_on(serve())).map_err(|error| {
             StoreError::Failed(format!("failed to start the client's thread: {error}"))
         })?;
-        let store = handle.await.unwrap_or(Err(StoreError::Stopped))?;
-        Ok(Self { store, awaits, cancelled, is_closing })
+        let (store, live) = handle.await.unwrap_or(Err(StoreError::Stopped))?;
+        Ok(Self { store, live, awaits, cancelled, is_closing })
     }
 
     pub(super) fn is_closed(&self) -> bool {

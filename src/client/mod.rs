@@ -3,6 +3,7 @@
 mod actors;
 mod admin;
 mod connection;
+mod live;
 mod outcomes;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use meshwork_actors::jobs::enqueue::{
     Accepted, Enqueue, EnqueueError, Job, Ticket, UntypedEnqueue,
 };
 use meshwork_actors::jobs::messages::OutcomeError;
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_protocol::id::JobId;
@@ -24,6 +26,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, oneshot};
 
 use self::connection::Connection;
+use self::live::ClientLive;
 use crate::node::Store;
 use crate::outcome::Outcome;
 
@@ -105,6 +108,13 @@ impl Client {
     #[doc(hidden)]
     pub async fn open(store: Store, may_upgrade: bool) -> Result<Self, StoreError> {
         Self::over(Connection::open(store, may_upgrade, Duration::ZERO).await?).await
+    }
+
+    /// Connects to the store and the subscriptions of a node in this process.
+    pub(crate) async fn of_node(store: Store, live: Live) -> Result<Self, StoreError> {
+        let mut connection = Connection::open(store, false, Duration::ZERO).await?;
+        connection.live = ClientLive::of_node(live);
+        Self::over(connection).await
     }
 
     async fn over(connection: Connection) -> Result<Self, StoreError> {
@@ -264,6 +274,16 @@ impl Client {
     #[doc(hidden)]
     pub fn store(&self) -> &StoreHandle {
         &self.0.connection.store
+    }
+
+    /// Returns the untyped handle to this client's subscriptions.
+    #[doc(hidden)]
+    pub fn live(&self) -> &Live {
+        &self.subscriptions().live
+    }
+
+    pub(crate) fn subscriptions(&self) -> &ClientLive {
+        &self.0.connection.live
     }
 
     fn open_store(&self) -> Result<&StoreHandle, StoreError> {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::future::pending;
 
+use actix::Recipient;
 use actix_rt::time::sleep;
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
@@ -21,6 +22,8 @@ use meshwork_protocol::relay::notifier::Notifier;
 use meshwork_protocol::store::{Cancelled, Lookup, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::live::ParcelsStored;
+
 type Caller = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
 /// A job, its handler if it has just been enqueued, and the caller that waits for its outcome.
@@ -31,6 +34,7 @@ pub(super) async fn serve(
     store: &StoreHandle,
     name: NodeId,
     mut notices: Option<Notices>,
+    route: &Recipient<ParcelsStored>,
     mut awaited: mpsc::Receiver<Awaited>,
     mut cancelled: mpsc::Receiver<JobId>,
 ) {
@@ -71,7 +75,7 @@ pub(super) async fn serve(
                     outcomes.set_watching(false);
                 }
             }
-            Some(jobs) = finished(notices.as_mut()) => {
+            Some(jobs) = finished(notices.as_mut(), route) => {
                 outcomes.handle(Clock.now(), Input::EndedElsewhere(jobs));
             }
             Some(job) = cancelled.recv() => {
@@ -121,11 +125,18 @@ pub(super) async fn serve(
 }
 
 /// Returns the next watched jobs that have finished, or `None` if the store sends no hints.
-async fn finished(notices: Option<&mut Notices>) -> Option<Vec<JobId>> {
+/// Hints about parcels go to `route`.
+async fn finished(
+    notices: Option<&mut Notices>,
+    route: &Recipient<ParcelsStored>,
+) -> Option<Vec<JobId>> {
     let notices = notices?;
     loop {
-        if let Notice::Hint(_, Hint::Finished(jobs)) = notices.next().await? {
-            return Some(jobs);
+        match notices.next().await? {
+            Notice::Hint(_, Hint::Finished(jobs)) => return Some(jobs),
+            // A full mailbox already has work that ends in a swap.
+            Notice::Hint(from, Hint::Parcels) => drop(route.try_send(ParcelsStored(from))),
+            _ => {}
         }
     }
 }

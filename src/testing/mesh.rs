@@ -167,7 +167,8 @@ impl TestMesh {
     /// # Panics
     /// Panics if the node has been shut down.
     pub async fn client(&self) -> Client {
-        let client = Client::connect(Store::shared(self.mesh().store().clone())).await;
+        let store = Store::shared(self.mesh().store().clone());
+        let client = Client::of_node(store, self.mesh().live().clone()).await;
         client.expect("the TestMesh's store failed; was its node shut down?")
     }
 

@@ -62,9 +62,11 @@ pub(super) fn connect_relay(
 
 fn services(w: &mut Wiring, from: &'static str, to: &UnstartedNode) -> Services {
     let unsent: Recipient<Unsent> = w.recipient(from, &to.singletons);
+    let unsent_live: Recipient<Unsent> = w.recipient(from, &to.live);
     let services = [
         (Service::Actors, service(w, from, &to.durable.host, None)),
         (Service::Singletons, service(w, from, &to.singletons, Some(unsent))),
+        (Service::Live, service(w, from, &to.live, Some(unsent_live))),
     ];
     Services(services.into())
 }

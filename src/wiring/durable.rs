@@ -26,7 +26,12 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    pub(super) fn new(w: &mut Wiring, to: &UnstartedNode, store: &StoreHandle) -> Self {
+    pub(super) fn new(
+        w: &mut Wiring,
+        to: &UnstartedNode,
+        shared: &Shared,
+        store: &StoreHandle,
+    ) -> Self {
         let (from, shards) = ("ActorHost", &to.durable.shards);
         let shards = w.recipients(from, shards).into_iter().zip(w.recipients(from, shards));
         let shard = |(run, inspect)| Shard {
@@ -46,6 +51,7 @@ impl Recipients {
                 claim: w.given(from, STORE, &store.claim_and_report),
                 look: w.given(from, STORE, &store.next_due),
                 route: w.given(from, STORE, &store.route),
+                live: shared.live.clone(),
             },
             courier: w.recipient(from, &to.courier),
             nudges: w.recipient(from, &to.jobs.deque),

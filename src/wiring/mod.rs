@@ -7,6 +7,7 @@
 mod courier;
 mod durable;
 mod jobs;
+mod live;
 mod membership;
 pub(crate) mod node;
 #[cfg(target_os = "linux")]

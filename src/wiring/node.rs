@@ -13,6 +13,7 @@ use meshwork_actors::jobs::messages::{
     ReadQuarantined,
 };
 use meshwork_actors::jobs::result_collector::ResultCollector;
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::membership::gossip_socket::Bound;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
@@ -40,6 +41,7 @@ use crate::links::Links;
 use crate::wiring::courier;
 use crate::wiring::durable::{self, Durable};
 use crate::wiring::jobs::{self, Jobs};
+use crate::wiring::live;
 use crate::wiring::membership::{self, Membership};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
@@ -99,6 +101,7 @@ pub(crate) struct Wired {
     pub(crate) ring_keeper: Addr<RingKeeper>,
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) enqueuer: Enqueuer,
+    pub(crate) live: Live,
     /// The store as the host of actors sees it.
     pub(crate) host_store: StoreRecipients,
     pub(crate) singletons: Recipient<CallSingleton>,
@@ -185,6 +188,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         .transpose()?;
 
     let Parts { identity, metrics, store, links, deaths, reports, .. } = parts;
+    let (live, commands) = Live::channel();
     let shared = Shared {
         identity,
         metrics,
@@ -193,16 +197,18 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         table: Arc::default(),
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
         connector: links.connector(),
+        live: live.clone(),
     };
     let transmit = links.datagrams(unstarted.membership.socket.addr().recipient());
     let steals = parts.setup.stealing;
     let membership = membership::Recipients::new(w, &unstarted, &transmit);
     let jobs = jobs::Recipients::new(w, &unstarted, &shared, &store, &transmit, steals);
-    let durable = durable::Recipients::new(w, &unstarted, &store);
+    let durable = durable::Recipients::new(w, &unstarted, &shared, &store);
     let host_store = durable.host.store.clone();
     let courier = courier::connect(w, &unstarted, &shared);
     let relay =
         courier::connect_relay(w, &unstarted, &shared, &store, parts.setup.notices.as_mut());
+    let hub = live::connect(w, &unstarted, &shared, &store, commands);
     let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
@@ -267,6 +273,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
+    let extensions = extensions.with(live.clone());
     let (stop_sender, stop) = watch::channel(None);
     let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);
@@ -276,6 +283,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     }));
     running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
     running.push(unstarted.relay.start(&arbiters.work, &deaths, relay));
+    running.push(unstarted.live.start(&arbiters.work, &deaths, hub));
     let durable = Durable {
         unstarted: unstarted.durable,
         recipients: durable,
@@ -332,6 +340,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         ring_keeper,
         deque,
         enqueuer,
+        live,
         host_store,
         singletons,
         collector,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
@@ -20,4 +21,5 @@ pub(super) struct Shared {
     pub(super) table: Arc<ArcSwap<MemberTable>>,
     pub(super) ring: Arc<ArcSwap<HashRing>>,
     pub(super) connector: Arc<dyn Connector>,
+    pub(super) live: Live,
 }

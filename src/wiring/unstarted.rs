@@ -14,6 +14,7 @@ use meshwork_actors::jobs::steal_listener::StealListener;
 use meshwork_actors::jobs::stealer::Stealer;
 use meshwork_actors::jobs::tenant_executor::TenantExecutor;
 use meshwork_actors::jobs::tenant_shard::TenantShard;
+use meshwork_actors::live::hub::LiveHub;
 use meshwork_actors::membership::gossip_socket::GossipSocket;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::ring_keeper::RingKeeper;
@@ -32,6 +33,7 @@ pub(super) struct UnstartedNode {
     pub(super) durable: Durable,
     pub(super) courier: Unstarted<Courier>,
     pub(super) relay: Unstarted<Relay>,
+    pub(super) live: Unstarted<LiveHub>,
     pub(super) singletons: Unstarted<SingletonRouter>,
 }
 
@@ -83,6 +85,7 @@ impl UnstartedNode {
             },
             courier: w.actor("Courier", WORK, 1_024),
             relay: w.actor("Relay", WORK, 4_096),
+            live: w.actor("LiveHub", WORK, 1_024),
             singletons: w.actor("SingletonRouter", WORK, 1_024),
         }
     }

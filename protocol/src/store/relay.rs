@@ -7,7 +7,8 @@ use crate::id::NodeId;
 
 /// Sends hints as notifications. A store without notifications drops them.
 ///
-/// The response is `true` if notifications can also reach the sender.
+/// The response is `true` if notifications can also reach the sender. A client sends an empty list
+/// only to listen for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendHints {
     /// The sending node or client.

@@ -12,6 +12,8 @@ pub enum Service {
     Actors,
     /// The singletons.
     Singletons,
+    /// The hub of subscriptions.
+    Live,
 }
 
 /// A frame from the node that has opened the stream.

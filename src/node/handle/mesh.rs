@@ -20,6 +20,7 @@ use meshwork_actors::jobs::messages::{
     Await, AwaitWithin, JobDelivery, OutcomeError, PauseStealer, ReadDepths, ReadQuarantined,
     ReadUnserved, SubscribeJobs,
 };
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{
@@ -152,6 +153,7 @@ pub(crate) struct Instruments {
 }
 
 struct Handles {
+    live: Live,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -253,6 +255,7 @@ impl Mesh {
         });
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
+            live: wired.live,
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -360,6 +363,12 @@ impl Mesh {
 
     pub(crate) fn singleton_router(&self) -> &Recipient<CallSingleton> {
         &self.0.wired.singletons
+    }
+
+    /// Returns the untyped handle to this node's subscriptions.
+    #[doc(hidden)]
+    pub fn live(&self) -> &Live {
+        &self.0.wired.live
     }
 
     pub(crate) fn enqueuer(&self) -> &Enqueuer {

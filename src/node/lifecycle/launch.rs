@@ -365,7 +365,7 @@ pub(crate) async fn start_actors(
         codecs,
         set: all,
         handlers,
-        extensions: extensions.with(wired.enqueuer.clone()),
+        extensions: extensions.with(wired.enqueuer.clone()).with(wired.live.clone()),
     };
     let started = Started {
         late: Arc::downgrade(&late),

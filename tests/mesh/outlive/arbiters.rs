@@ -98,6 +98,7 @@ async fn each_arbiter_that_stops_ends_its_node_by_name() {
         "ActorHost",
         "Courier",
         "DequeOwner",
+        "LiveHub",
         "Relay",
         "ResultCollector",
         "SingletonRouter",

@@ -7,6 +7,7 @@ use meshwork_protocol::durable::host::{Request, Response};
 use meshwork_protocol::store::actors::{CloseTurns, OpenTurns};
 use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release, Route, Start};
 
+use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 
 /// The store, by the requests that the host sends to it.
@@ -22,6 +23,8 @@ pub struct StoreRecipients {
     pub claim: Recipient<Call<ClaimAndReport>>,
     pub look: Recipient<Call<NextDue>>,
     pub route: Recipient<Call<Route>>,
+    /// Takes the committed states to their watchers.
+    pub live: Live,
 }
 
 impl StoreRecipients {
@@ -29,7 +32,14 @@ impl StoreRecipients {
     pub fn ask(&self, request: Request) -> BoxFuture<'static, Response> {
         match request {
             Request::Open(it) => self.open.call(it).map(Response::Open).boxed(),
-            Request::Close(it) => self.close.call(it).map(Response::Close).boxed(),
+            Request::Close(it) => {
+                let (live, turns) = (self.live.clone(), it.turns.clone());
+                let closed = self.close.call(it).map(move |closed| {
+                    live.announce_turns(&turns, closed.as_deref().unwrap_or_default());
+                    Response::Close(closed)
+                });
+                closed.boxed()
+            }
             Request::Start(it) => self.start.call(it).map(Response::Start).boxed(),
             Request::Finish(it) => self.finish.call(it).map(Response::Finish).boxed(),
             Request::Release(it) => self.release.call(it).map(Response::Release).boxed(),

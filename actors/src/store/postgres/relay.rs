@@ -32,7 +32,8 @@ impl Task for SendHints {
 
 async fn send_hints(link: &Link, SendHints { from, hints }: &SendHints) -> Result<bool, Trouble> {
     let is_direct = !link.connection.is_pooled;
-    if is_direct && is_client(from) && hints.iter().any(|it| matches!(it.1, Hint::Watch(_))) {
+    let expects_hints = hints.is_empty() || hints.iter().any(|it| matches!(it.1, Hint::Watch(_)));
+    if is_direct && is_client(from) && expects_hints {
         if link.listens_until.get().is_none() {
             link.connection.client.batch_execute(&format!("LISTEN \"{from}\"")).await?;
         }

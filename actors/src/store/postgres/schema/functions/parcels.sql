@@ -22,7 +22,9 @@ BEGIN
     IF cardinality(targets) > 0 THEN
         INSERT INTO meshwork.parcels (sender, nth, receiver, at_ms, payload)
         SELECT me, first_nth + u.nth - 1, u.target, now_ms, u.payload FROM unnest(targets, outgoing) WITH ORDINALITY u(target, payload, nth);
-        -- The server drops repeats of a notification within a transaction.
-        PERFORM pg_notify('meshwork', concat_ws(' ', u.target, 'hint', me, 'parcels')) FROM unnest(targets) u(target);
+        -- The server drops repeats of a notification within a transaction. A client listens on a channel of its own name.
+        PERFORM pg_notify(
+            CASE WHEN u.target LIKE '(client-________________)' THEN u.target ELSE 'meshwork' END, concat_ws(' ', u.target, 'hint', me, 'parcels')
+        ) FROM unnest(targets) u(target);
     END IF;
 END $$;

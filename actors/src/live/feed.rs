@@ -1,0 +1,140 @@
+//! The backlog that the hub shares with the subscribers of one subject, on whichever threads they run.
+
+use std::any::Any;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Poll, Waker};
+
+use meshwork_protocol::live::backlog::{Backlog, Cursor};
+use meshwork_protocol::live::effect::Update;
+use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::limits::SUBSCRIBERS_MAX;
+use meshwork_protocol::live::subject::Subject;
+
+#[derive(Debug)]
+pub(super) struct Slot {
+    bytes: Vec<u8>,
+    decoded: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+impl From<Payload> for Slot {
+    fn from(Payload(bytes): Payload) -> Self {
+        Self { bytes, decoded: OnceLock::new() }
+    }
+}
+
+/// An event or a snapshot, which all subscribers in this process share.
+#[derive(Clone, Debug)]
+pub struct Item {
+    pub(super) batch: Arc<[Slot]>,
+    pub(super) at: usize,
+}
+
+impl Item {
+    /// Returns the encoded contents.
+    pub fn bytes(&self) -> &[u8] {
+        &self.batch[self.at].bytes
+    }
+
+    /// Decodes the contents, or clones the `T` that another subscriber has decoded.
+    pub fn decoded<T: Clone + Send + Sync + 'static>(&self, decode: impl Fn(&[u8]) -> T) -> T {
+        let cached = self.batch[self.at].decoded.get_or_init(|| Box::new(decode(self.bytes())));
+        cached.downcast_ref::<T>().cloned().unwrap_or_else(|| decode(self.bytes()))
+    }
+}
+
+/// A subscriber's place in a [`Feed`].
+pub(super) struct Place {
+    cursor: Cursor<Slot>,
+    /// The index of its waker.
+    index: usize,
+}
+
+struct State {
+    backlog: Backlog<Slot>,
+    wakers: Vec<Option<Waker>>,
+    free_indexes: Vec<usize>,
+    has_wakers: bool,
+    is_closed: bool,
+}
+
+pub(super) struct Feed(Mutex<State>);
+
+impl Feed {
+    pub(super) fn new(subject: &Subject) -> Self {
+        let backlog = Backlog::new(subject);
+        Self(Mutex::new(State {
+            backlog,
+            wakers: Vec::new(),
+            free_indexes: Vec::new(),
+            has_wakers: false,
+            is_closed: false,
+        }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn join(&self) -> Result<Place, LiveError> {
+        let mut state = self.lock();
+        if state.backlog.subscribers() >= SUBSCRIBERS_MAX {
+            return Err(LiveError::TooManySubscribers);
+        }
+        let index = state.free_indexes.pop().unwrap_or(state.wakers.len());
+        if index == state.wakers.len() {
+            state.wakers.push(None);
+        }
+        Ok(Place { cursor: state.backlog.join(), index })
+    }
+
+    pub(super) fn leave(&self, place: &Place) {
+        let mut state = self.lock();
+        state.backlog.leave(&place.cursor);
+        state.free_indexes.push(place.index);
+        let _waker = state.wakers[place.index].take();
+        // A waker may own a task with another subscriber, so it is dropped without the lock.
+        drop(state);
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.lock().backlog.subscribers() == 0
+    }
+
+    pub(super) fn poll(
+        &self,
+        place: &mut Place,
+        waker: &Waker,
+    ) -> Poll<Option<Update<Arc<[Slot]>>>> {
+        let mut state = self.lock();
+        let update = state.backlog.read(&mut place.cursor);
+        if update.is_some() || state.is_closed {
+            return Poll::Ready(update);
+        }
+        state.has_wakers = true;
+        let _previous = state.wakers[place.index].replace(waker.clone());
+        drop(state);
+        Poll::Pending
+    }
+
+    pub(super) fn push(&self, update: Update) {
+        let mut state = self.lock();
+        state.backlog.push(update);
+        wake(state);
+    }
+
+    /// Ends each subscriber's stream after its unread updates.
+    pub(super) fn close(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
+        wake(state);
+    }
+}
+
+fn wake(mut state: MutexGuard<'_, State>) {
+    if std::mem::take(&mut state.has_wakers) {
+        let wakers: Vec<Waker> = state.wakers.iter_mut().filter_map(Option::take).collect();
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,293 @@
+//! [`Live`], through which any thread publishes and subscribes, and the queue from it to `LiveHub`.
+
+use std::collections::{HashMap, HashSet};
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
+use meshwork_protocol::live::effect::Update;
+use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::frame::{Change, Payload};
+use meshwork_protocol::live::limits::{
+    ANNOUNCE_QUEUE_BYTES, ANNOUNCEMENT_BYTES_MAX, FRAME_ITEMS_MAX, MESSAGE_BYTES_MAX,
+    PUBLISH_QUEUE_BYTES, SUBJECTS_MAX,
+};
+use meshwork_protocol::live::subject::Subject;
+use meshwork_protocol::store::actors::{CloseTurn, Closed};
+use meshwork_protocol::wire::codec;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::coop;
+
+use super::feed::{Feed, Item, Place};
+use crate::runtime::subscribers::Delivery;
+
+/// A request to the hub. Each holds a permit or returns one, which bounds their queue.
+pub(super) enum Command {
+    Subscribe(Subject, Arc<Feed>, OwnedSemaphorePermit),
+    Unsubscribe(Subject),
+    Publish(Subject, Payload, OwnedSemaphorePermit),
+    Forward(Subject, Payload, OwnedSemaphorePermit, oneshot::Sender<bool>),
+}
+
+/// The subjects that have subscribers.
+#[derive(Default)]
+struct Wanted {
+    here: HashMap<Subject, Arc<Feed>>,
+    elsewhere: HashSet<Subject>,
+}
+
+struct Shared {
+    wanted: RwLock<Wanted>,
+    commands: mpsc::UnboundedSender<Command>,
+    subjects: Arc<Semaphore>,
+    published_bytes: Arc<Semaphore>,
+    announced_bytes: Arc<Semaphore>,
+}
+
+/// A handle to the subscriptions of one node or client.
+#[derive(Clone)]
+pub struct Live(Arc<Shared>);
+
+impl Live {
+    /// Returns a handle, and the queue for its hub.
+    pub fn channel() -> (Self, Commands) {
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let live = Self(Arc::new(Shared {
+            wanted: RwLock::default(),
+            commands,
+            subjects: Arc::new(Semaphore::new(SUBJECTS_MAX)),
+            published_bytes: Arc::new(Semaphore::new(PUBLISH_QUEUE_BYTES)),
+            announced_bytes: Arc::new(Semaphore::new(ANNOUNCE_QUEUE_BYTES)),
+        }));
+        (live.clone(), Commands { live, receiver })
+    }
+
+    fn wanted(&self) -> RwLockReadGuard<'_, Wanted> {
+        self.0.wanted.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wanted_mut(&self) -> RwLockWriteGuard<'_, Wanted> {
+        self.0.wanted.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn send(&self, command: Command) -> Result<(), LiveError> {
+        self.0.commands.send(command).map_err(|_| LiveError::Stopped)
+    }
+
+    pub(super) fn set_wanted_elsewhere(&self, subject: Subject, is_wanted: bool) {
+        if is_wanted {
+            self.wanted_mut().elsewhere.insert(subject);
+        } else {
+            self.wanted_mut().elsewhere.remove(&subject);
+        }
+    }
+
+    /// Returns whether no process subscribes to anything.
+    pub fn is_idle(&self) -> bool {
+        let wanted = self.wanted();
+        wanted.here.is_empty() && wanted.elsewhere.is_empty()
+    }
+
+    /// Returns whether any process subscribes to `subject`.
+    pub fn is_wanted(&self, subject: &Subject) -> bool {
+        let wanted = self.wanted();
+        wanted.here.contains_key(subject) || wanted.elsewhere.contains(subject)
+    }
+
+    fn check(&self, subject: &Subject) -> Result<(), LiveError> {
+        if self.0.commands.is_closed() { Err(LiveError::Stopped) } else { subject.check() }
+    }
+
+    /// Checks a topic's message, and returns the room that it needs.
+    fn weigh(&self, topic: &Subject, message: &Payload) -> Result<u32, LiveError> {
+        self.check(topic)?;
+        if message.0.len() > MESSAGE_BYTES_MAX {
+            return Err(LiveError::TooLarge(message.0.len()));
+        }
+        Ok(message.weight() as u32)
+    }
+
+    async fn room(&self, bytes: u32) -> Result<OwnedSemaphorePermit, LiveError> {
+        self.0
+            .published_bytes
+            .clone()
+            .acquire_many_owned(bytes)
+            .await
+            .map_err(|_| LiveError::Stopped)
+    }
+
+    /// Publishes a node's message, once the hub's queue has room.
+    pub async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+        let bytes = self.weigh(topic, &message)?;
+        if !self.is_wanted(topic) {
+            // A loop of calls must not hold its thread.
+            coop::consume_budget().await;
+            return Ok(());
+        }
+        let room = self.room(bytes).await?;
+        self.send(Command::Publish(topic.clone(), message, room))
+    }
+
+    /// Publishes a node's message, unless the hub's queue is full.
+    pub fn try_publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+        let bytes = self.weigh(topic, &message)?;
+        if !self.is_wanted(topic) {
+            return Ok(());
+        }
+        let room = self.0.published_bytes.clone().try_acquire_many_owned(bytes);
+        self.send(Command::Publish(topic.clone(), message, room.map_err(|_| LiveError::Full)?))
+    }
+
+    /// Hands a client's message to a node, and waits until that node has published it.
+    pub async fn forward(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+        let bytes = self.weigh(topic, &message)?;
+        let room = self.room(bytes).await?;
+        let (caller, confirmed) = oneshot::channel();
+        self.send(Command::Forward(topic.clone(), message, room, caller))?;
+        confirmed.await.map_err(|_| LiveError::Stopped)?.then_some(()).ok_or(LiveError::Unconfirmed)
+    }
+
+    /// Announces a commit, if `subject` has subscribers.
+    ///
+    /// An announcement that finds no room is dropped, so its subscribers must also poll the store.
+    pub fn announce(&self, subject: &Subject, encode: impl FnOnce() -> Vec<u8>) {
+        if !self.is_wanted(subject) {
+            return;
+        }
+        let message = Payload(encode());
+        if message.0.len() <= ANNOUNCEMENT_BYTES_MAX
+            && let Ok(room) =
+                self.0.announced_bytes.clone().try_acquire_many_owned(message.weight() as u32)
+        {
+            _ = self.send(Command::Publish(subject.clone(), message, room));
+        }
+    }
+
+    /// Announces the states of those turns that the store has committed.
+    pub fn announce_turns(&self, turns: &[Arc<CloseTurn>], responses: &[Closed]) {
+        if self.is_idle() {
+            return;
+        }
+        for (turn, response) in turns.iter().zip(responses) {
+            if let (Some(state), Closed::Done { .. }) = (&turn.state, response) {
+                let change = || codec::encode(&Change { from: turn.known, to: state.clone() });
+                self.announce(&Subject::actor(&turn.key), change);
+            }
+        }
+    }
+
+    /// Subscribes until the reader is dropped.
+    pub fn subscribe(&self, subject: Subject) -> Result<Reader, LiveError> {
+        self.check(&subject)?;
+        // The lock keeps the commands about one subject in order.
+        let mut wanted = self.wanted_mut();
+        let feed = if let Some(feed) = wanted.here.get(&subject) {
+            feed.clone()
+        } else {
+            let room = self
+                .0
+                .subjects
+                .clone()
+                .try_acquire_owned()
+                .map_err(|_| LiveError::TooManySubjects)?;
+            let feed = Arc::new(Feed::new(&subject));
+            self.send(Command::Subscribe(subject.clone(), feed.clone(), room))?;
+            wanted.here.insert(subject.clone(), feed.clone());
+            feed
+        };
+        let place = feed.join()?;
+        Ok(Reader {
+            live: self.clone(),
+            subject,
+            feed,
+            place,
+            has_begun: false,
+            snapshot: None,
+            event: None,
+        })
+    }
+}
+
+/// The hub's end of a [`Live`]. Dropping it ends all subscriptions.
+pub struct Commands {
+    pub(super) live: Live,
+    receiver: mpsc::UnboundedReceiver<Command>,
+}
+
+impl Commands {
+    pub(super) fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<CommandBatch>> {
+        let mut batch = Vec::new();
+        let count = ready!(self.receiver.poll_recv_many(task, &mut batch, FRAME_ITEMS_MAX));
+        Poll::Ready((count > 0).then_some(CommandBatch(batch)))
+    }
+}
+
+/// The commands that were waiting together, whose messages share frames.
+pub(super) struct CommandBatch(pub(super) Vec<Command>);
+
+impl Drop for Commands {
+    fn drop(&mut self) {
+        self.receiver.close();
+        self.live.0.published_bytes.close();
+        let wanted = std::mem::take(&mut *self.live.wanted_mut());
+        wanted.here.values().for_each(|feed| feed.close());
+    }
+}
+
+/// One subscriber's stream. It begins with a snapshot, and ends when the hub stops.
+pub struct Reader {
+    live: Live,
+    subject: Subject,
+    feed: Arc<Feed>,
+    place: Place,
+    has_begun: bool,
+    /// The snapshot that follows a reported gap.
+    snapshot: Option<Item>,
+    /// The next event of a batch that is partly delivered.
+    event: Option<Item>,
+}
+
+impl Stream for Reader {
+    type Item = Delivery<Item, Item>;
+
+    fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        // Under a flood, a subscriber that never yields would starve the others on its thread.
+        let budget = ready!(coop::poll_proceed(task));
+        let delivery = loop {
+            if let Some(snapshot) = this.snapshot.take() {
+                break Some(Delivery::Snapshot(snapshot));
+            }
+            if let Some(event) = this.event.take() {
+                let at = event.at + 1;
+                this.event =
+                    (at < event.batch.len()).then(|| Item { batch: event.batch.clone(), at });
+                break Some(Delivery::Event(event));
+            }
+            match ready!(this.feed.poll(&mut this.place, task.waker())) {
+                Some(Update::Events(batch)) => this.event = Some(Item { batch, at: 0 }),
+                Some(Update::Reset(missed, batch)) => {
+                    this.snapshot = Some(Item { at: batch.len() - 1, batch });
+                    if std::mem::replace(&mut this.has_begun, true) {
+                        break Some(Delivery::Missed(missed));
+                    }
+                }
+                None => break None,
+            }
+        };
+        budget.made_progress();
+        Poll::Ready(delivery)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.feed.leave(&self.place);
+        let mut wanted = self.live.wanted_mut();
+        if wanted.here.get(&self.subject).is_some_and(|feed| feed.is_unused()) {
+            wanted.here.remove(&self.subject);
+            _ = self.live.send(Command::Unsubscribe(self.subject.clone()));
+        }
+    }
+}

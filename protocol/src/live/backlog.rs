@@ -1,0 +1,132 @@
+//! The updates of one subject that some subscriber of this process has not read yet.
+//!
+//! Subscribers share one copy, and each has only a [`Cursor`]. One that falls too far behind skips to the end.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::effect::Update;
+use super::frame::Payload;
+use super::limits::BACKLOG_BYTES;
+use super::subject::Subject;
+
+struct Entry<M> {
+    update: Update<Arc<[M]>>,
+    bytes: usize,
+    /// The number of events up to and including this entry, with the missed ones.
+    events: u64,
+    unread_by: usize,
+}
+
+/// A subscriber's place in a [`Backlog`].
+pub struct Cursor<M> {
+    /// The first snapshot, if the subject had one when the subscriber joined.
+    snapshot: Option<Arc<[M]>>,
+    next: u64,
+    events: u64,
+}
+
+/// A bounded log of updates, whose messages are kept as `M`.
+pub struct Backlog<M> {
+    entries: VecDeque<Entry<M>>,
+    /// The number of removed entries.
+    first: u64,
+    bytes: usize,
+    events: u64,
+    subscribers: usize,
+    snapshot: Option<Arc<[M]>>,
+    events_are_states: bool,
+}
+
+impl<M: From<Payload>> Backlog<M> {
+    /// Creates the empty backlog of `subject`.
+    pub fn new(subject: &Subject) -> Self {
+        Self {
+            entries: VecDeque::new(),
+            first: 0,
+            bytes: 0,
+            events: 0,
+            subscribers: 0,
+            snapshot: None,
+            events_are_states: matches!(subject, Subject::Actor(..)),
+        }
+    }
+
+    /// Returns the number of subscribers.
+    pub fn subscribers(&self) -> usize {
+        self.subscribers
+    }
+
+    /// Returns the size of the unread updates.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds a subscriber, whose first update is a reset.
+    pub fn join(&mut self) -> Cursor<M> {
+        self.subscribers += 1;
+        let next = self.first + self.entries.len() as u64;
+        Cursor { snapshot: self.snapshot.clone(), next, events: self.events }
+    }
+
+    /// Removes a subscriber. Its cursor must not be used again.
+    pub fn leave(&mut self, cursor: &Cursor<M>) {
+        self.subscribers -= 1;
+        let read = cursor.next.saturating_sub(self.first) as usize;
+        self.entries.iter_mut().skip(read).for_each(|entry| entry.unread_by -= 1);
+        self.trim();
+    }
+
+    /// Appends an update, and drops the oldest ones if there is no room.
+    pub fn push(&mut self, update: Update) {
+        let (missed, messages) = match update {
+            Update::Reset(missed, messages) => (Some(missed), messages),
+            Update::Events(messages) => (None, messages),
+        };
+        let bytes: usize = messages.iter().map(Payload::weight).sum();
+        let messages: Arc<[M]> = messages.into_iter().map(M::from).collect();
+        if missed.is_some() || self.events_are_states {
+            self.snapshot = Some(messages.clone());
+        }
+        self.bytes += bytes;
+        self.events = self.events.wrapping_add(missed.unwrap_or(messages.len() as u64));
+        let update = match missed {
+            Some(missed) => Update::Reset(missed, messages),
+            None => Update::Events(messages),
+        };
+        self.entries.push_back(Entry {
+            update,
+            bytes,
+            events: self.events,
+            unread_by: self.subscribers,
+        });
+        self.trim();
+    }
+
+    /// Returns a subscriber's next update.
+    pub fn read(&mut self, cursor: &mut Cursor<M>) -> Option<Update<Arc<[M]>>> {
+        if let Some(snapshot) = cursor.snapshot.take() {
+            return Some(Update::Reset(0, snapshot));
+        }
+        let Some(at) = cursor.next.checked_sub(self.first) else {
+            let missed = self.events.wrapping_sub(cursor.events);
+            self.leave(cursor);
+            *cursor = self.join();
+            return Some(Update::Reset(missed, cursor.snapshot.take()?));
+        };
+        let entry = self.entries.get_mut(at as usize)?;
+        entry.unread_by -= 1;
+        (cursor.next, cursor.events) = (cursor.next + 1, entry.events);
+        let update = entry.update.clone();
+        self.trim();
+        Some(update)
+    }
+
+    fn trim(&mut self) {
+        while self.entries.front().is_some_and(|it| it.unread_by == 0 || self.bytes > BACKLOG_BYTES)
+        {
+            self.bytes -= self.entries.pop_front().map_or(0, |it| it.bytes);
+            self.first += 1;
+        }
+    }
+}

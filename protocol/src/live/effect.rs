@@ -1,0 +1,37 @@
+//! The effects of the [`Hub`](super::hub::Hub).
+
+use std::collections::VecDeque;
+
+use super::frame::{Frame, Payload};
+use super::subject::Subject;
+use crate::id::NodeId;
+use crate::store::turns::StateKey;
+
+/// The next deliveries for the subscribers of a subject. `L` is a list of messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Update<L = Vec<Payload>> {
+    /// The beginning, or a gap of at least this many events. The list ends with the snapshot, which is
+    /// an actor's record or else empty.
+    Reset(u64, L),
+    /// The next events, at least one.
+    Events(L),
+}
+
+/// A request of the hub.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Send a frame to another process.
+    Send(NodeId, Frame),
+    /// Append to the backlog of this process's subscribers.
+    Deliver(Subject, Update),
+    /// Whether other processes subscribe to the subject from now on.
+    Wanted(Subject, bool),
+    /// List the other live nodes.
+    FindPeers,
+    /// Read the states of these actors, or of the first few.
+    Read(Vec<StateKey>),
+    /// Whether a node has confirmed the forwarded message with this number.
+    Forwarded(u64, bool),
+}
+
+pub(super) type Effects = VecDeque<Effect>;

@@ -1,0 +1,66 @@
+//! The error of publishing and subscribing.
+
+use super::limits::{
+    MESSAGE_BYTES_MAX, PUBLISH_QUEUE_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, SUBSCRIBERS_MAX,
+};
+use crate::store::StoreError;
+
+/// The reason why a message was not published, or a subscription did not begin.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LiveError {
+    /// The topic's name or the actor's address is invalid. The value is its size in bytes.
+    #[error(
+        "a topic's name or an actor's address must have 1 to {SUBJECT_BYTES_MAX} bytes and no NUL \
+         character; this one has {0} bytes"
+    )]
+    BadName(usize),
+    /// The message is too large. The value is the size of its JSON in bytes.
+    #[error(
+        "the message has {0} bytes of JSON, but the limit is {MESSAGE_BYTES_MAX}; store the data and \
+         publish its id"
+    )]
+    TooLarge(usize),
+    /// The message cannot be serialized. The value is the reason.
+    #[error("the message cannot be serialized as JSON: {0}")]
+    NotJson(String),
+    /// The actor's state is not one of this type and format. The value is the reason.
+    #[error("the actor's state cannot be decoded: {0}")]
+    NotDecoded(String),
+    /// The node's queue has no room for the message.
+    #[error(
+        "the queue of {PUBLISH_QUEUE_BYTES} bytes for published messages is full; call `publish`, which \
+         waits for room"
+    )]
+    Full,
+    /// The node or client subscribes to too many different topics, actors and jobs.
+    #[error(
+        "this process already subscribes to {SUBJECTS_MAX} topics, actors and jobs; drop unused \
+         subscriptions or add nodes"
+    )]
+    TooManySubjects,
+    /// The topic, actor or job has too many subscribers on this node or client.
+    #[error(
+        "this topic, actor or job already has {SUBSCRIBERS_MAX} subscribers in this process; drop unused \
+         subscriptions or add nodes"
+    )]
+    TooManySubscribers,
+    /// The client's store has no notifications, so the client cannot use topics.
+    #[error(
+        "a Client can use topics only on a direct connection to PostgreSQL; on SQLite or behind a pooler, \
+         start a node with `slots(0)` instead"
+    )]
+    NoRoute,
+    /// No node has confirmed a client's message, which may have been published all the same.
+    #[error(
+        "no node has confirmed the message, which may or may not be published; check that the nodes run \
+         this release and connect directly to PostgreSQL"
+    )]
+    Unconfirmed,
+    /// The node has stopped, or the client is closed.
+    #[error("the node has stopped, or the client is closed")]
+    Stopped,
+    /// The client's store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}

@@ -1,0 +1,79 @@
+//! The payloads of [`Service::Live`](crate::wire::parcel::Service::Live).
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::{FRAME_ITEMS_MAX, MESSAGE_OVERHEAD};
+use super::subject::Subject;
+use crate::limits::PARCEL_BYTES_MAX;
+use crate::store::turns::State;
+use crate::wire::codec;
+
+/// An encoded message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Payload(#[serde(with = "codec::bytes")] pub Vec<u8>);
+
+impl Payload {
+    /// Returns the number of bytes that the message counts for in a queue.
+    pub fn weight(&self) -> usize {
+        self.0.len() + MESSAGE_OVERHEAD
+    }
+}
+
+/// A place among the messages that one node has published on one subject for one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Identifies the registration. Each process counts up from a random number.
+    pub registration: u64,
+    /// The number of earlier messages, including those that were not sent.
+    pub count: u64,
+}
+
+/// What one hub sends to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Frame {
+    /// Registers or renews the sender's subscriptions. The answer is [`Frame::Positions`].
+    Subscribe(#[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")] Vec<Subject>),
+    /// Ends a registration.
+    Unsubscribe(Subject),
+    /// The positions of the sender's next messages.
+    Positions(
+        #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
+        Vec<(Subject, Position)>,
+    ),
+    /// Messages, with the position of the first.
+    Messages(
+        Subject,
+        Position,
+        #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")] Vec<Payload>,
+    ),
+    /// The number of bytes sent so far, which the receiver returns as [`Frame::Echo`].
+    Probe(u64),
+    /// This many bytes are no longer in transit.
+    Echo(u64),
+    /// A client's numbered message, for the receiver to publish.
+    Forward(u64, Subject, Payload),
+    /// The client's message with this number is published.
+    Forwarded(u64),
+}
+
+impl Frame {
+    /// Decodes a frame, unless it is malformed or of a newer version.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        codec::decode::<Self, PARCEL_BYTES_MAX>(bytes).ok()
+    }
+}
+
+/// The message that announces a commit of an actor's state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The version that the commit has replaced.
+    pub from: i64,
+    /// The committed state.
+    pub to: State,
+}
+
+impl Change {
+    pub(super) fn decode(payload: &Payload) -> Option<Self> {
+        codec::decode::<Self, PARCEL_BYTES_MAX>(&payload.0).ok()
+    }
+}

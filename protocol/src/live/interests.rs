@@ -1,0 +1,178 @@
+//! The subscriber's side: registers subjects with every node, renews them and detects gaps.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::effect::{Effect, Effects, Update};
+use super::frame::{Frame, Payload, Position};
+use super::limits::{CONFIRM_WAIT, FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
+use super::subject::Subject;
+use crate::id::NodeId;
+use crate::time::Instant;
+
+/// What has arrived from one node on one subject.
+#[derive(Debug)]
+struct Progress {
+    next: Position,
+    heard_at: Instant,
+}
+
+/// A subscription that has no snapshot yet.
+#[derive(Debug)]
+struct Starting {
+    until: Instant,
+    /// The nodes that have not confirmed it, once it is sent.
+    awaited: Option<BTreeSet<NodeId>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Interests {
+    subjects: BTreeMap<Subject, BTreeMap<NodeId, Progress>>,
+    starting: BTreeMap<Subject, Starting>,
+    /// The time of the next renewal at each live node.
+    peers: BTreeMap<NodeId, Instant>,
+    pub(super) updates: VecDeque<(Subject, Update)>,
+}
+
+fn reset(subject: &Subject, missed: u64) -> (Subject, Update) {
+    (subject.clone(), Update::Reset(missed, vec![Payload::default()]))
+}
+
+/// Returns whether a later frame has overtaken the one at `at`, as can happen when the route changes.
+fn is_overtaken(at: Position, next: Position) -> bool {
+    match next.registration.wrapping_sub(at.registration) {
+        0 => at.count < next.count,
+        // The numbers of different processes are far apart.
+        age => age < u64::from(u32::MAX),
+    }
+}
+
+impl Interests {
+    pub(super) fn is_empty(&self) -> bool {
+        self.subjects.is_empty()
+    }
+
+    /// Adds a subject, which the next call of [`set_peers`](Self::set_peers) registers.
+    pub(super) fn add(&mut self, now: Instant, subject: Subject) {
+        self.starting
+            .insert(subject.clone(), Starting { until: now + CONFIRM_WAIT, awaited: None });
+        self.subjects.insert(subject, BTreeMap::new());
+    }
+
+    pub(super) fn remove(&mut self, subject: &Subject, effects: &mut Effects) {
+        self.subjects.remove(subject);
+        if self.starting.remove(subject).is_none_or(|it| it.awaited.is_some()) {
+            for node in self.peers.keys() {
+                effects.push_back(Effect::Send(node.clone(), Frame::Unsubscribe(subject.clone())));
+            }
+        }
+    }
+
+    /// Takes the live nodes, and sends them the registrations and renewals that are due.
+    pub(super) fn set_peers(
+        &mut self,
+        now: Instant,
+        live: &BTreeSet<NodeId>,
+        effects: &mut Effects,
+    ) {
+        let gone: Vec<_> = self.peers.keys().filter(|it| !live.contains(*it)).cloned().collect();
+        for node in gone {
+            self.peers.remove(&node);
+            self.forget(&node, |_| true);
+            self.lost(now, &node);
+        }
+        let mut new = Vec::new();
+        for (subject, starting) in self.starting.iter_mut().filter(|(_, it)| it.awaited.is_none()) {
+            starting.awaited = Some(live.clone());
+            new.push(subject.clone());
+        }
+        for node in live {
+            let subjects: Vec<Subject> = if self.peers.get(node).is_none_or(|at| *at <= now) {
+                self.peers.insert(node.clone(), now + RENEW_EVERY);
+                self.forget(node, |it| it.heard_at + TERM <= now);
+                self.subjects.keys().cloned().collect()
+            } else {
+                new.clone()
+            };
+            for chunk in subjects.chunks(FRAME_ITEMS_MAX) {
+                effects.push_back(Effect::Send(node.clone(), Frame::Subscribe(chunk.to_vec())));
+            }
+        }
+        self.begin(now);
+    }
+
+    /// Gives up on a node, whose last messages may be lost.
+    fn forget(&mut self, node: &NodeId, is_over: impl Fn(&Progress) -> bool) {
+        for (subject, nodes) in &mut self.subjects {
+            if nodes.get(node).is_some_and(&is_over) {
+                nodes.remove(node);
+                if !self.starting.contains_key(subject) {
+                    self.updates.push_back(reset(subject, 0));
+                }
+            }
+        }
+    }
+
+    /// Begins the subscriptions that have nothing more to wait for.
+    fn begin(&mut self, now: Instant) {
+        self.starting.retain(|subject, starting| {
+            let is_ready =
+                starting.awaited.as_ref().is_some_and(|it| it.is_empty() || starting.until <= now);
+            if is_ready {
+                self.updates.push_back(reset(subject, 0));
+            }
+            !is_ready
+        });
+    }
+
+    /// Renews early, because the answer shows whether messages were lost.
+    pub(super) fn lost(&mut self, now: Instant, node: &NodeId) {
+        if let Some(renew_at) = self.peers.get_mut(node) {
+            *renew_at = (*renew_at).min(now + TICK);
+        }
+        for awaited in self.starting.values_mut().filter_map(|it| it.awaited.as_mut()) {
+            awaited.remove(node);
+        }
+        self.begin(now);
+    }
+
+    /// Takes a node's position, and any messages that begin there.
+    pub(super) fn receive(
+        &mut self,
+        now: Instant,
+        node: &NodeId,
+        subject: Subject,
+        at: Position,
+        messages: Vec<Payload>,
+    ) {
+        let Some(nodes) = self.subjects.get_mut(&subject) else { return };
+        let expected = nodes.get(node).map(|it| it.next);
+        if !self.peers.contains_key(node) || expected.is_some_and(|next| is_overtaken(at, next)) {
+            return;
+        }
+        let next = Position { count: at.count.saturating_add(messages.len() as u64), ..at };
+        nodes.insert(node.clone(), Progress { next, heard_at: now });
+        if let Some(starting) = self.starting.get_mut(&subject) {
+            // Messages may still be arriving for an earlier subscription, so they confirm nothing.
+            let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
+            if awaited.is_some_and(|it| it.remove(node) && it.is_empty()) {
+                self.starting.remove(&subject);
+                self.updates.push_back(reset(&subject, 0));
+            }
+            return;
+        }
+        if expected != Some(at) {
+            let comparable = expected.filter(|it| it.registration == at.registration);
+            self.updates.push_back(reset(&subject, comparable.map_or(0, |it| at.count - it.count)));
+        }
+        self.deliver(subject, messages);
+    }
+
+    /// Passes messages on, if the subject has subscribers that have their snapshot.
+    pub(super) fn deliver(&mut self, subject: Subject, messages: Vec<Payload>) {
+        let has_begun =
+            self.subjects.contains_key(&subject) && !self.starting.contains_key(&subject);
+        if has_begun && !messages.is_empty() {
+            self.updates.push_back((subject, Update::Events(messages)));
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Subscriptions across processes: to topics, to the states of durable actors and to the output of jobs.
+//!
+//! A subscriber's process registers its [subjects](subject) with every node, and renews them. A node
+//! numbers the messages that it publishes for each registration, so the subscriber can count what is lost.
+//!
+//! Invariants: a subscriber gets each node's messages at most once and in order, and a reset for each gap.
+//! Without subscribers, there is no frame, request or timer.
+
+mod audience;
+pub mod backlog;
+pub mod effect;
+pub mod error;
+mod follower;
+mod forwards;
+pub mod frame;
+pub mod hub;
+mod interests;
+pub mod limits;
+mod states;
+pub mod subject;

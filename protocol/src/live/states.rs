@@ -1,0 +1,115 @@
+//! The watched actors of one process, which share one read of the store at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use super::effect::{Effect, Effects, Update};
+use super::follower::Follower;
+use super::frame::Change;
+use super::limits::{STATE_POLL_EVERY, STATE_READ_MAX};
+use super::subject::Subject;
+use crate::store::turns::{State, StateKey};
+use crate::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct States {
+    followers: BTreeMap<StateKey, Follower>,
+    /// The actors that need a read.
+    due: BTreeSet<StateKey>,
+    /// The actors that wait for a read or for announcements.
+    waiting: BTreeSet<StateKey>,
+    reading: Vec<StateKey>,
+    /// Whether reads pause until the next poll, because one has failed.
+    is_paused: bool,
+    last_read: Option<StateKey>,
+    last_polled: Option<StateKey>,
+    poll_at: Option<Instant>,
+}
+
+fn after(key: Option<StateKey>) -> (Bound<StateKey>, Bound<StateKey>) {
+    (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
+}
+
+impl States {
+    /// Takes an update of the announcements about an actor. The first one begins to watch it.
+    pub(super) fn update(
+        &mut self,
+        now: Instant,
+        key: &StateKey,
+        update: Update,
+        effects: &mut Effects,
+    ) {
+        let follower = self.followers.entry(key.clone()).or_default();
+        match update {
+            Update::Reset(..) => follower.is_in_doubt = true,
+            Update::Events(changes) => {
+                changes.iter().filter_map(Change::decode).for_each(|it| follower.push(it));
+            }
+        }
+        self.advance(now, key, effects);
+    }
+
+    pub(super) fn remove(&mut self, key: &StateKey) {
+        self.followers.remove(key);
+        self.due.remove(key);
+        self.waiting.remove(key);
+    }
+
+    fn advance(&mut self, now: Instant, key: &StateKey, effects: &mut Effects) {
+        let Some(follower) = self.followers.get_mut(key) else { return };
+        while let Some(update) = follower.poll(now) {
+            effects.push_back(Effect::Deliver(Subject::actor(key), update));
+        }
+        if follower.needs_read() {
+            self.due.insert(key.clone());
+        } else if !follower.is_following() {
+            self.waiting.insert(key.clone());
+        }
+    }
+
+    /// Reads the actors that are due, in turns so that none starves.
+    pub(super) fn begin_read(&mut self, effects: &mut Effects) {
+        if self.due.is_empty() || self.is_paused || !self.reading.is_empty() {
+            return;
+        }
+        let in_turn = self.due.range(after(self.last_read.clone())).chain(&self.due);
+        self.reading = in_turn.take(STATE_READ_MAX.min(self.due.len())).cloned().collect();
+        for key in &self.reading {
+            self.due.remove(key);
+            if let Some(follower) = self.followers.get_mut(key) {
+                follower.begin_read();
+            }
+        }
+        effects.push_back(Effect::Read(self.reading.clone()));
+    }
+
+    pub(super) fn end_read(&mut self, now: Instant, states: Vec<State>, effects: &mut Effects) {
+        self.is_paused = states.is_empty();
+        self.last_read = self.reading.get(states.len().saturating_sub(1)).cloned();
+        let mut states = states.into_iter();
+        for key in std::mem::take(&mut self.reading) {
+            let state = states.next();
+            if let Some(follower) = self.followers.get_mut(&key) {
+                follower.end_read(now, state);
+            }
+            self.advance(now, &key, effects);
+        }
+    }
+
+    pub(super) fn tick(&mut self, now: Instant, effects: &mut Effects) {
+        for key in std::mem::take(&mut self.waiting) {
+            self.advance(now, &key, effects);
+        }
+        if self.poll_at.is_some_and(|at| now < at) {
+            return;
+        }
+        (self.poll_at, self.is_paused) = (Some(now + STATE_POLL_EVERY), false);
+        let in_turn = self.followers.range(after(self.last_polled.take())).chain(&self.followers);
+        for (key, follower) in in_turn.take(STATE_READ_MAX.min(self.followers.len())) {
+            self.last_polled = Some(key.clone());
+            if follower.is_following() {
+                self.due.insert(key.clone());
+            }
+        }
+    }
+}

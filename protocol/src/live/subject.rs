@@ -1,0 +1,49 @@
+//! The names of the things that a process can subscribe to.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::LiveError;
+use super::limits::SUBJECT_BYTES_MAX;
+use crate::id::{JobId, Tenant};
+use crate::store::turns::StateKey;
+
+/// A source of messages.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Subject {
+    /// A tenant's topic with this name.
+    Topic(Tenant, Arc<str>),
+    /// The state of a tenant's actor with this address.
+    Actor(Tenant, Arc<str>),
+    /// The output of a job.
+    Output(JobId),
+}
+
+impl Subject {
+    /// Returns the subject of an actor's state.
+    pub fn actor(key: &StateKey) -> Self {
+        Self::Actor(key.tenant.clone(), key.key.clone())
+    }
+
+    /// Returns the subject of a job's output.
+    pub fn output(job: JobId) -> Self {
+        Self::Output(job)
+    }
+
+    /// Returns the key of the state, if this is an actor.
+    pub fn state_key(&self) -> Option<StateKey> {
+        let Self::Actor(tenant, key) = self else { return None };
+        Some(StateKey { tenant: tenant.clone(), key: key.clone() })
+    }
+
+    /// Checks the name.
+    ///
+    /// # Errors
+    /// Returns [`LiveError::BadName`] if it is empty or too long, or if a store could not look it up.
+    pub fn check(&self) -> Result<(), LiveError> {
+        let (Self::Topic(_, name) | Self::Actor(_, name)) = self else { return Ok(()) };
+        let is_valid = (1..=SUBJECT_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
+        if is_valid { Ok(()) } else { Err(LiveError::BadName(name.len())) }
+    }
+}

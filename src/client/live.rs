@@ -1,0 +1,176 @@
+//! Runs a client's hub of subscriptions, whose frames travel through the store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actix::prelude::*;
+use meshwork_actors::live::handle::Live;
+use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
+use meshwork_actors::runtime::clock::Clock;
+use meshwork_actors::runtime::driver::{Carrier, Driver};
+use meshwork_actors::runtime::fair::{Budget, FairContext, StartFair};
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::transport::messages::{Dispatch, LinkLost, Parcels};
+use meshwork_protocol::hint::Hint;
+use meshwork_protocol::id::NodeId;
+use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::limits::CLIENT_PEERS_FRESH_FOR;
+use meshwork_protocol::live::subject::Subject;
+use meshwork_protocol::machine::Machine;
+use meshwork_protocol::relay::{Effect, Input, StoreRoute};
+use meshwork_protocol::store::Leases;
+use meshwork_protocol::store::relay::SendHints;
+use meshwork_protocol::time::Instant;
+use tokio::sync::Mutex;
+
+/// A client's access to subscriptions.
+pub(crate) struct ClientLive {
+    pub(crate) live: Live,
+    /// `None` if the hub is that of a node.
+    peers: Option<Arc<Peers>>,
+}
+
+impl ClientLive {
+    /// Shares the hub of a node in this process.
+    pub(super) fn of_node(live: Live) -> Self {
+        Self { live, peers: None }
+    }
+
+    /// Starts a hub and its route on this thread. Neither makes a request before it is used.
+    pub(super) fn start(
+        store: &StoreHandle,
+        name: &NodeId,
+        has_notices: bool,
+    ) -> (Self, Recipient<ParcelsStored>) {
+        let status = if has_notices { Ok(()) } else { Err(LiveError::NoRoute) };
+        let known = Mutex::new(Known { nodes: BTreeSet::new(), status, until: Instant::ZERO });
+        let peers = Arc::new(Peers { store: store.clone(), name: name.clone(), known });
+        let shared = peers.clone();
+        let find_peers: FindPeers = Box::new(move || {
+            let peers = shared.clone();
+            Box::pin(async move { peers.known().await.nodes })
+        });
+        let (live, commands) = Live::channel();
+        let route = Route::create_fair(Budget::default(), |ctx| {
+            let recipients =
+                Recipients { dispatch: ctx.address().recipient(), read: store.read_actors.clone() };
+            let hub = LiveHub::new(commands, find_peers, recipients).start_fair().into_addr();
+            let mut route = StoreRoute::new(name.clone(), fastrand::u64(..), Clock.now());
+            // The hub learns of nodes only once the client listens.
+            route.handle(Clock.now(), Input::Listening(true));
+            Route { driver: Driver::new(route), store: store.clone(), hub }
+        });
+        (Self { live, peers: Some(peers) }, route.into_addr().recipient())
+    }
+
+    /// Checks that frames can travel between this client and the nodes.
+    pub(crate) async fn check_route(&self) -> Result<(), LiveError> {
+        match &self.peers {
+            Some(peers) => peers.known().await.status,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
+        if self.peers.is_none() {
+            return self.live.publish(topic, message).await;
+        }
+        self.check_route().await?;
+        self.live.forward(topic, message).await
+    }
+}
+
+/// The nodes that a client can reach.
+struct Peers {
+    store: StoreHandle,
+    name: NodeId,
+    known: Mutex<Known>,
+}
+
+#[derive(Clone)]
+struct Known {
+    /// The result of the last read that succeeded.
+    nodes: BTreeSet<NodeId>,
+    status: Result<(), LiveError>,
+    until: Instant,
+}
+
+impl Peers {
+    async fn known(&self) -> Known {
+        let mut known = self.known.lock().await;
+        if known.until <= Clock.now() && known.status != Err(LiveError::NoRoute) {
+            let status = self.read().await.map(|nodes| known.nodes = nodes);
+            known.status = status;
+            known.until = Clock.now() + CLIENT_PEERS_FRESH_FOR;
+        }
+        Known::clone(&known)
+    }
+
+    async fn read(&self) -> Result<BTreeSet<NodeId>, LiveError> {
+        let listen = SendHints { from: self.name.clone(), hints: Vec::new() };
+        if !self.store.call(listen).await? {
+            return Err(LiveError::NoRoute);
+        }
+        let leases = self.store.call(Leases).await?;
+        Ok(leases.into_iter().filter(|it| !it.reaped).map(|it| it.owner.node).collect())
+    }
+}
+
+/// This node has stored parcels for the client.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct ParcelsStored(pub(super) NodeId);
+
+/// The client's counterpart of a node's `Relay`.
+struct Route {
+    driver: Driver<StoreRoute>,
+    store: StoreHandle,
+    hub: Addr<LiveHub>,
+}
+
+impl Carrier for Route {
+    type Machine = StoreRoute;
+
+    fn driver(&mut self) -> &mut Driver<StoreRoute> {
+        &mut self.driver
+    }
+
+    fn carry(&mut self, effect: Effect, ctx: &mut FairContext<Self>) {
+        match effect {
+            Effect::Swap(swap) => {
+                let swapped = self.store.call(swap).into_actor(self);
+                ctx.spawn(swapped.map(|it, route, ctx| route.input(Input::Swapped(it), ctx)));
+            }
+            Effect::Payload(from, _, bytes) => {
+                self.hub.do_send(Parcels { from, payloads: vec![bytes] });
+            }
+            Effect::Unreachable(node, ..) | Effect::Full(node, ..) | Effect::Lost(node) => {
+                self.hub.do_send(LinkLost(node));
+            }
+            // This route is given only payloads.
+            Effect::Notify(_) | Effect::Body(..) | Effect::Watched(..) => {}
+        }
+    }
+}
+
+impl Actor for Route {
+    type Context = FairContext<Self>;
+}
+
+impl Handler<Dispatch> for Route {
+    type Result = ();
+
+    fn handle(&mut self, Dispatch { to, service, payloads }: Dispatch, ctx: &mut Self::Context) {
+        let input = |bytes| Input::Payload { to: to.clone(), is_live: true, service, bytes };
+        self.inputs(payloads.into_iter().map(input), ctx);
+    }
+}
+
+impl Handler<ParcelsStored> for Route {
+    type Result = ();
+
+    fn handle(&mut self, ParcelsStored(from): ParcelsStored, ctx: &mut Self::Context) {
+        self.input(Input::Hinted(from, Hint::Parcels), ctx);
+    }
+}

@@ -1,0 +1,118 @@
+//! [`Subscription`], the typed stream of a topic or of an actor's states.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use actix::Recipient;
+use actix::prelude::SendError;
+use futures_util::{Stream, StreamExt};
+use meshwork_actors::live::feed::Item;
+use meshwork_actors::live::handle::Reader;
+use meshwork_actors::runtime::subscribers::Delivery;
+use meshwork_protocol::live::error::LiveError;
+
+/// How often a quiet subscription checks whether its actor has stopped, which actix does not announce.
+const CHECK_RECIPIENT_EVERY: Duration = Duration::from_secs(2);
+
+type Decode<T> = fn(&Item) -> Result<T, String>;
+
+/// A stream of events of type `E` from any node, with snapshots of type `S`.
+///
+/// It begins with a [`Snapshot`](Delivery::Snapshot). Each gap is reported as [`Missed`](Delivery::Missed),
+/// followed by a new snapshot. The count is a lower bound: `Missed(0)` means that events may be lost, for
+/// example because a node has joined or left. An event that cannot be decoded counts as missed.
+///
+/// The stream ends when its node stops or its client is closed. Drop it to unsubscribe.
+#[must_use = "dropping a subscription ends it"]
+pub struct Subscription<E, S = ()> {
+    reader: Reader,
+    event: Decode<E>,
+    snapshot: Decode<S>,
+    /// The item to deliver next, as a snapshot.
+    held: Option<Item>,
+    /// Whether the last snapshot could not be decoded, so that the next event has to serve as one.
+    lacks_snapshot: bool,
+}
+
+impl<E, S> Subscription<E, S> {
+    /// Waits for the first snapshot.
+    pub(super) async fn begin(
+        mut reader: Reader,
+        event: Decode<E>,
+        snapshot: Decode<S>,
+    ) -> Result<Self, LiveError> {
+        let Some(Delivery::Snapshot(first)) = reader.next().await else {
+            return Err(LiveError::Stopped);
+        };
+        snapshot(&first).map_err(LiveError::NotDecoded)?;
+        Ok(Self { reader, event, snapshot, held: Some(first), lacks_snapshot: false })
+    }
+
+    /// Waits for the next delivery. Returns `None` once the node has stopped or the client is closed.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no delivery.
+    pub async fn recv(&mut self) -> Option<Delivery<E, S>> {
+        self.next().await
+    }
+}
+
+impl<E: Send + 'static, S: Send + 'static> Subscription<E, S> {
+    /// Sends each delivery to an actix actor, until that actor stops.
+    ///
+    /// # Panics
+    /// Panics outside an actix or tokio runtime, because it spawns a task.
+    pub fn deliver_to(mut self, recipient: Recipient<Delivery<E, S>>) {
+        tokio::spawn(async move {
+            while recipient.connected() {
+                let Ok(next) = tokio::time::timeout(CHECK_RECIPIENT_EVERY, self.next()).await
+                else {
+                    continue;
+                };
+                let Some(delivery) = next else { return };
+                if let Err(SendError::Full(delivery)) = recipient.try_send(delivery) {
+                    _ = recipient.send(delivery).await;
+                }
+            }
+        });
+    }
+}
+
+impl<E, S> Stream for Subscription<E, S> {
+    type Item = Delivery<E, S>;
+
+    fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        loop {
+            if let Some(item) = this.held.take() {
+                let snapshot = (this.snapshot)(&item);
+                this.lacks_snapshot = snapshot.is_err();
+                if let Ok(snapshot) = snapshot {
+                    return Poll::Ready(Some(Delivery::Snapshot(snapshot)));
+                }
+            }
+            match ready!(this.reader.poll_next_unpin(task)) {
+                Some(Delivery::Event(item)) if !this.lacks_snapshot => {
+                    if let Ok(event) = (this.event)(&item) {
+                        return Poll::Ready(Some(Delivery::Event(event)));
+                    }
+                    let expected = std::any::type_name::<E>();
+                    tracing::debug!(expected, "skipped an event that cannot be decoded");
+                    this.held = Some(item);
+                    return Poll::Ready(Some(Delivery::Missed(1)));
+                }
+                Some(Delivery::Event(item) | Delivery::Snapshot(item)) => this.held = Some(item),
+                Some(Delivery::Missed(count)) => return Poll::Ready(Some(Delivery::Missed(count))),
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+}
+
+impl<E, S> fmt::Debug for Subscription<E, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").finish_non_exhaustive()
+    }
+}

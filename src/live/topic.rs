@@ -1,0 +1,170 @@
+//! [`Topic`], and the methods of `Mesh` and `Client` that publish and subscribe.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use meshwork_actors::live::feed::Item;
+use meshwork_actors::live::handle::Live;
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::live::error::LiveError;
+use meshwork_protocol::live::frame::Payload;
+use meshwork_protocol::live::subject::Subject;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::subscription::Subscription;
+use crate::client::Client;
+use crate::node::Mesh;
+
+/// A name under which messages of type `T` reach subscribers on all nodes.
+///
+/// Delivery is at most once, and in order for each publisher. Nothing is kept for later subscribers, so
+/// enqueue a job for work that must be done.
+///
+/// # Examples
+///
+/// ```
+/// use meshwork::live::Topic;
+///
+/// # async fn example(mesh: meshwork::Mesh) -> Result<(), meshwork::live::LiveError> {
+/// let room = Topic::<String>::new("rooms/lobby");
+/// let mut lines = mesh.subscribe_to(&room).await?;
+/// mesh.publish(&room, &"hello".to_owned()).await?;
+/// while let Some(delivery) = lines.recv().await {
+///     println!("{delivery:?}");
+/// }
+/// # Ok(()) }
+/// ```
+#[doc(alias = "pubsub", alias = "broadcast")]
+pub struct Topic<T> {
+    subject: Subject,
+    message: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Topic<T> {
+    /// Names a topic of the default tenant. The name must have 1 to 256 bytes, which is checked on use.
+    pub fn new(name: impl AsRef<str>) -> Self {
+        Self {
+            subject: Subject::Topic(Tenant::default_tenant(), name.as_ref().into()),
+            message: PhantomData,
+        }
+    }
+
+    /// Sets the tenant. Topics of different tenants are separate, even if they have the same name.
+    #[must_use]
+    pub fn tenant(mut self, tenant: Tenant) -> Self {
+        if let Subject::Topic(owner, _) = &mut self.subject {
+            *owner = tenant;
+        }
+        self
+    }
+}
+
+impl<T> Clone for Topic<T> {
+    fn clone(&self) -> Self {
+        Self { subject: self.subject.clone(), message: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Topic<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.subject, f)
+    }
+}
+
+fn encode(message: &impl Serialize) -> Result<Payload, LiveError> {
+    serde_json::to_vec(message).map(Payload).map_err(|error| LiveError::NotJson(error.to_string()))
+}
+
+fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(item: &Item) -> Result<T, String> {
+    item.decoded(|bytes| serde_json::from_slice::<T>(bytes).map_err(|error| error.to_string()))
+}
+
+async fn subscribe<T>(live: &Live, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
+where
+    T: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    let reader = live.subscribe(topic.subject.clone())?;
+    Subscription::<T>::begin(reader, decode::<T>, |_| Ok(())).await
+}
+
+impl Mesh {
+    /// Sends a message to the subscribers of a [`Topic`] on all nodes and clients.
+    ///
+    /// It waits only for room in this node's queue, never for a subscriber or another node. The message is
+    /// not part of any commit, so a handler that runs again publishes it again.
+    ///
+    /// # Errors
+    /// Returns a [`LiveError`] if the topic's name is invalid, the message is not JSON of at most 256 KiB,
+    /// or the node has stopped.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message is not published.
+    pub async fn publish<T: Serialize>(
+        &self,
+        topic: &Topic<T>,
+        message: &T,
+    ) -> Result<(), LiveError> {
+        let message = encode(message)?;
+        self.live().publish(&topic.subject, message).await
+    }
+
+    /// Like [`publish`](Self::publish), for code that cannot wait.
+    ///
+    /// # Errors
+    /// Also returns [`LiveError::Full`] if this node's queue has no room.
+    pub fn try_publish<T: Serialize>(
+        &self,
+        topic: &Topic<T>,
+        message: &T,
+    ) -> Result<(), LiveError> {
+        self.live().try_publish(&topic.subject, encode(message)?)
+    }
+
+    /// Subscribes to a [`Topic`]. Each message published after this returns is delivered or reported as missed.
+    ///
+    /// The topic's first subscriber on this node waits for the other nodes to confirm, for at most about 3 s.
+    /// A message is decoded once and cloned for each subscriber, so wrap a large type in an `Arc`.
+    ///
+    /// # Errors
+    /// Returns a [`LiveError`] if the topic's name is invalid, or the node has too many subscriptions or
+    /// has stopped.
+    pub async fn subscribe_to<T>(&self, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        subscribe(self.live(), topic).await
+    }
+}
+
+impl Client {
+    /// Hands a message to a node through the database, and waits until that node has
+    /// [published](Mesh::publish) it.
+    ///
+    /// # Errors
+    /// Besides the errors of [`Mesh::publish`], returns [`LiveError::NoRoute`] on SQLite and behind a pooler,
+    /// and [`LiveError::Unconfirmed`] if the node does not answer. The next call then tries another node.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message may still be published.
+    pub async fn publish<T: Serialize>(
+        &self,
+        topic: &Topic<T>,
+        message: &T,
+    ) -> Result<(), LiveError> {
+        let message = encode(message)?;
+        self.subscriptions().publish(&topic.subject, message).await
+    }
+
+    /// Like [`Mesh::subscribe_to`]. The messages travel through the database.
+    ///
+    /// # Errors
+    /// Also returns [`LiveError::NoRoute`] on SQLite and behind a pooler.
+    pub async fn subscribe_to<T>(&self, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
+    where
+        T: DeserializeOwned + Clone + Send + Sync + 'static,
+    {
+        self.subscriptions().check_route().await?;
+        subscribe(self.live(), topic).await
+    }
+}

@@ -1,0 +1,40 @@
+//! Connects the hub of subscriptions.
+
+use std::collections::BTreeSet;
+
+use meshwork_actors::live::handle::Commands;
+use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
+use meshwork_actors::runtime::fair::FairContext;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::NodeId;
+
+use crate::wiring::record::{STORE, Wiring};
+use crate::wiring::shared::Shared;
+use crate::wiring::unstarted::UnstartedNode;
+
+const HUB: &str = "LiveHub";
+
+/// Returns the function that builds the hub on its arbiter.
+pub(super) fn connect(
+    w: &mut Wiring,
+    to: &UnstartedNode,
+    shared: &Shared,
+    store: &StoreHandle,
+    commands: Commands,
+) -> impl FnOnce(&mut FairContext<LiveHub>) -> LiveHub + Send + use<> {
+    let (identity, table) = (w.reads(HUB, &shared.identity), w.reads(HUB, &shared.table));
+    let recipients = Recipients {
+        dispatch: w.recipient(HUB, &to.courier),
+        read: w.given(HUB, STORE, &store.read_actors),
+    };
+    move |_| {
+        let find_peers: FindPeers = Box::new(move || {
+            let mut peers: BTreeSet<NodeId> =
+                table.load().present().map(|it| it.id.clone()).collect();
+            peers.extend(identity.links().unlinked().map(|(node, _)| node.clone()));
+            peers.remove(&identity.node);
+            Box::pin(std::future::ready(peers))
+        });
+        LiveHub::new(commands, find_peers, recipients)
+    }
+}
