@@ -44,6 +44,7 @@ pub mod membership;
 pub mod metadata;
 pub mod obstacle;
 pub mod options;
+pub mod output;
 pub mod overview;
 pub mod passes;
 pub mod peers;

@@ -20,6 +20,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
+use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds};
 use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
@@ -137,6 +138,9 @@ store_handle! {
     unstart: Unstart,
     finish: Finish,
     progress: NoteProgress,
+    append_output: AppendOutput,
+    read_output: ReadOutput,
+    output_ends: ReadOutputEnds,
     save_step: SaveStep,
     steps: ReadSteps,
     flow: ReadFlow,

@@ -32,6 +32,7 @@ pub mod mailbox;
 pub mod mesh_limits;
 pub mod nodes;
 pub mod operator;
+pub mod output;
 pub mod prerequisites;
 pub mod queues;
 pub mod relay;

@@ -22,6 +22,7 @@ mod mailbox;
 mod node_notes;
 mod nodes;
 mod operator;
+mod output;
 mod prerequisites;
 mod progress;
 mod queues;
@@ -315,6 +316,7 @@ impl JobTable {
             is_cancelled: false,
             finished_ms: 0,
             progress: None,
+            output: Vec::new(),
             errors: Vec::new(),
             run: 1,
             fresh_run: 1,

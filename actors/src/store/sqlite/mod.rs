@@ -42,6 +42,7 @@ mod nodes;
 mod open;
 mod operation;
 mod operator;
+mod output;
 mod pages;
 mod place;
 #[cfg(test)]

@@ -144,6 +144,23 @@ SELECT j.id, s.tenant, s.serial_key FROM job_states s CROSS JOIN jobs j ON j.seq
 WHERE s.seq IN (SELECT job FROM meshwork_mail WHERE source NOT GLOB 'signal *') AND s.serial_key IS NOT NULL
     AND (s.finished_ms IS NULL AND s.due_by < 2 OR j.id IN (SELECT flow FROM meshwork_undo_waits));
 
+-- The output of jobs. Each row is a `Chunk` of `protocol/src/store/output.rs`. A job with `has_output` has `has_steps` too.
+ALTER TABLE job_states ADD COLUMN has_output INTEGER;
+CREATE TABLE meshwork_output (
+    job INTEGER NOT NULL,
+    next_offset INTEGER NOT NULL,
+    bytes INTEGER NOT NULL,
+    is_outline INTEGER NOT NULL,
+    body TEXT NOT NULL,
+    UNIQUE (job, next_offset)
+) STRICT;
+DROP TRIGGER meshwork_prune_steps;
+CREATE TRIGGER meshwork_prune_steps AFTER DELETE ON job_states WHEN old.has_steps BEGIN
+    DELETE FROM meshwork_steps WHERE job = old.seq;
+    DELETE FROM meshwork_mail WHERE job = old.seq;
+    DELETE FROM meshwork_output WHERE old.has_output AND job = old.seq;
+END;
+
 -- The traffic between nodes that cannot reach each other.
 CREATE TABLE meshwork_parcels (
     sender TEXT NOT NULL,

@@ -14,6 +14,7 @@ use crate::store::clock::{DueTime, StoreTime};
 use crate::store::defaults::Inherits;
 use crate::store::limits::ATTEMPT_ERRORS_MAX;
 use crate::store::operator::AttemptError;
+use crate::store::output::Chunk;
 use crate::store::requests::JobRow;
 use crate::store::rules::{Charges, failure, outcome};
 
@@ -78,6 +79,8 @@ pub(super) struct Row {
     pub(super) is_undone: bool,
     /// In the order in which they were stored.
     pub(super) steps: StepList,
+    /// The chunks of the job's output, oldest first.
+    pub(super) output: Vec<Chunk>,
     /// The job's mailbox, oldest first.
     pub(super) mail: Letters,
     /// The seq of the job's parent and the number of its entry there. The parent may have been deleted.
@@ -144,7 +147,10 @@ impl Row {
             due_for,
             started_in: None,
             is_suspect,
-            has_steps: !self.steps.is_empty() || self.mail.is_used() || self.run > 1,
+            has_steps: !self.output.is_empty()
+                || !self.steps.is_empty()
+                || self.mail.is_used()
+                || self.run > 1,
             permit: Permit::None,
         }
     }

@@ -115,6 +115,7 @@ pub const MIGRATIONS: &[Migration] = &[
             include_str!("functions/solo.sql"),
             include_str!("functions/polls.sql"),
             include_str!("functions/parcels.sql"),
+            include_str!("functions/output.sql"),
             include_str!("functions/unique.sql"),
             include_str!("functions/enqueue.sql"),
             include_str!("functions/announce.sql"),

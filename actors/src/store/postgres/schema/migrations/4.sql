@@ -28,6 +28,16 @@ CREATE TABLE meshwork.undoers (
 );
 CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
 
+-- The output of jobs. Each row is a `Chunk` of `protocol/src/store/output.rs`.
+CREATE TABLE meshwork.output (
+    job uuid NOT NULL,
+    next_offset bigint NOT NULL,
+    bytes bigint NOT NULL,
+    is_outline boolean NOT NULL,
+    body text NOT NULL,
+    PRIMARY KEY (job, next_offset)
+);
+
 -- The traffic between nodes that cannot reach each other.
 CREATE TABLE meshwork.parcels (
     sender text COLLATE "C" NOT NULL,
@@ -115,6 +125,7 @@ DO $$ BEGIN
         -- A signal is compressed twice on its way to the handler.
         EXECUTE 'ALTER TABLE meshwork.mail ALTER COLUMN payload SET COMPRESSION lz4';
         EXECUTE 'ALTER TABLE meshwork.steps ALTER COLUMN result SET COMPRESSION lz4';
+        EXECUTE 'ALTER TABLE meshwork.output ALTER COLUMN body SET COMPRESSION lz4';
     ELSE
         ALTER TABLE meshwork.states ALTER COLUMN record SET STORAGE EXTERNAL;
     END IF;
@@ -136,6 +147,8 @@ ALTER TABLE meshwork.job_states
     ADD COLUMN has_quiet_waits boolean,
     -- The job's mailbox was at least half full when `check_signal` last counted it.
     ADD COLUMN is_crowded boolean,
+    -- The job has rows in `output`. It then has `has_steps` too.
+    ADD COLUMN has_output boolean,
     -- Nodes of version 3 would misread the job's steps.
     ADD COLUMN needs_4 boolean;
 

@@ -1,0 +1,86 @@
+//! Appends to and reads the output of jobs.
+
+use actix_rt::time::Instant;
+use meshwork_protocol::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+use meshwork_protocol::store::StoreResult;
+use meshwork_protocol::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+use tokio_postgres::Row;
+
+use super::link::{Link, Trouble};
+use super::reads::Read;
+use super::rows::{RowError, number, unsigned, uuid};
+use super::session::{Access, Session, Tries};
+use super::step::{Step, step};
+use super::task::Task;
+
+const APPEND: &str = "SELECT meshwork.append_output($1, $2, $3, $4, $5, $6, $7)";
+const PAGE: &str = "
+    SELECT next_offset, bytes, is_outline, body FROM (
+        SELECT c.*, min(c.bytes) OVER () AS first_bytes FROM (
+            SELECT * FROM meshwork.output WHERE job = $1 AND next_offset > $2 AND is_outline >= $3 ORDER BY next_offset LIMIT $4
+        ) c
+    ) page WHERE bytes <= first_bytes + $5 ORDER BY next_offset";
+const LAST: &str = "
+    SELECT next_offset, bytes, is_outline, body FROM meshwork.output WHERE job = $1 ORDER BY next_offset DESC LIMIT 1";
+const ENDS: &str = "
+    SELECT coalesce((SELECT o.next_offset FROM meshwork.output o WHERE o.job = u.id ORDER BY o.next_offset DESC LIMIT 1), 0)
+    FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) ORDER BY u.nth";
+
+impl Task for AppendOutput {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<Appended>> {
+        let send = async |link: &Link, _: bool| append(link, self).await;
+        session.run(&mut Tries::new(Access::Idempotent, deadline), send).await
+    }
+}
+
+async fn append(
+    link: &Link,
+    AppendOutput { chunks }: &AppendOutput,
+) -> Result<Vec<Appended>, Trouble> {
+    let (ids, tokens): (Vec<_>, Vec<_>) =
+        chunks.iter().map(|(it, _)| (uuid(&it.job), number(it.token.0))).unzip();
+    let (offsets, sizes): (Vec<_>, Vec<_>) =
+        chunks.iter().map(|(_, it)| (number(it.next), number(it.bytes))).unzip();
+    let (outlines, bodies): (Vec<bool>, Vec<&str>) =
+        chunks.iter().map(|(_, it)| (it.is_outline, &*it.body)).unzip();
+    let call =
+        step!(APPEND, ids, tokens, offsets, sizes, outlines, bodies, number(OUTPUT_BYTES_MAX));
+    let answers: Vec<Option<bool>> = link.call(call).await?.try_get(0)?;
+    let answers = answers.into_iter().map(|is_stored| match is_stored {
+        Some(true) => Appended::Stored,
+        Some(false) => Appended::NotOwner,
+        None => Appended::Locked,
+    });
+    Ok(answers.collect())
+}
+
+fn chunk(row: &Row) -> Result<Chunk, RowError> {
+    Ok(Chunk {
+        next: unsigned(row.try_get(0)?)?,
+        bytes: unsigned(row.try_get(1)?)?,
+        is_outline: row.try_get(2)?,
+        body: row.try_get::<_, &str>(3)?.into(),
+    })
+}
+
+impl Read for ReadOutput {
+    fn query(&self) -> Step<'_> {
+        let job = uuid(&self.job);
+        let Some((from, only_outline)) = self.wanted.range() else { return step!(LAST, job) };
+        step!(PAGE, job, number(from), only_outline, PAGE_CHUNKS_MAX as i64, number(PAGE_BYTES))
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<Chunk>, RowError> {
+        rows.iter().map(chunk).collect()
+    }
+}
+
+impl Read for ReadOutputEnds {
+    fn query(&self) -> Step<'_> {
+        step!(ENDS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
+    }
+
+    fn response(&self, rows: &[Row]) -> Result<Vec<u64>, RowError> {
+        rows.iter().map(|row| unsigned(row.try_get(0)?)).collect()
+    }
+}

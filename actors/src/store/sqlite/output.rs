@@ -1,0 +1,112 @@
+//! Appends to and reads the output of jobs.
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::job::Claim;
+use meshwork_protocol::output::limits::{PAGE_BYTES, PAGE_CHUNKS_MAX};
+use meshwork_protocol::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+use rusqlite::{OptionalExtension, Row};
+
+use super::columns::{number, unsigned};
+use super::database::Tx;
+use super::duplicates::or_holder;
+use super::operation::{Operation, Precedence, Reply};
+
+const RUNNING: &str = "
+    SELECT s.seq, s.has_output IS NOT NULL FROM job_states s
+    WHERE s.seq = (SELECT seq FROM jobs WHERE id = ?1) AND s.state = 3 AND s.token = ?2";
+const MARK: &str = "UPDATE job_states SET has_steps = 1, has_output = 1 WHERE seq = ?1";
+const APPEND: &str = "INSERT OR IGNORE INTO meshwork_output VALUES (?1, ?2, ?3, ?4, ?5)";
+const TRIM: &str = "
+    DELETE FROM meshwork_output WHERE job = ?1 AND next_offset < (
+        SELECT next_offset FROM meshwork_output WHERE job = ?1 AND bytes >= ?2 ORDER BY next_offset LIMIT 1
+    )";
+const END: &str = "
+    SELECT j.seq, coalesce((SELECT max(next_offset) FROM meshwork_output WHERE job = j.seq), 0) FROM jobs j WHERE j.id = ?1";
+const READ: &str = "
+    SELECT next_offset, bytes, is_outline, body FROM meshwork_output
+    WHERE job = ?1 AND next_offset > ?2 AND is_outline >= ?3 ORDER BY next_offset";
+
+fn append(tx: &Tx<'_>, claim: Claim, chunk: &Chunk) -> rusqlite::Result<Appended> {
+    let prepare = |sql| tx.connection.prepare_cached(sql);
+    let held = (claim.job.as_bytes(), number(claim.token.0));
+    let running: Option<(i64, bool)> =
+        prepare(RUNNING)?.query_row(held, |row| row.try_into()).optional()?;
+    let Some((job, has_output)) = running else { return Ok(Appended::NotOwner) };
+    if !has_output {
+        prepare(MARK)?.execute([job])?;
+    }
+    prepare(APPEND)?.execute((
+        job,
+        number(chunk.next),
+        number(chunk.bytes),
+        chunk.is_outline,
+        &chunk.body,
+    ))?;
+    if chunk.keeps_from() > 0 {
+        prepare(TRIM)?.execute([job, number(chunk.keeps_from())])?;
+    }
+    Ok(Appended::Stored)
+}
+
+/// Returns the `seq` of a job and the end of its output.
+fn end(tx: &Tx<'_>, job: &JobId) -> rusqlite::Result<Option<(i64, u64)>> {
+    let mut read = tx.connection.prepare_cached(END)?;
+    or_holder(tx, job, |id| {
+        read.query_row([id.as_bytes()], |row| Ok((row.get(0)?, unsigned(row, 1)?))).optional()
+    })
+}
+
+fn chunk(row: &Row<'_>) -> rusqlite::Result<Chunk> {
+    Ok(Chunk {
+        next: unsigned(row, 0)?,
+        bytes: unsigned(row, 1)?,
+        is_outline: row.get(2)?,
+        body: row.get(3)?,
+    })
+}
+
+impl Operation for AppendOutput {
+    const PRECEDENCE: Precedence = Precedence::Write;
+
+    fn units(&self) -> usize {
+        self.chunks.iter().map(|it| 1 + it.1.body.len() / 1_024).sum()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let answers = self.chunks.iter().map(|(claim, chunk)| append(tx, *claim, chunk));
+        answers.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+impl Operation for ReadOutput {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut page = Vec::<Chunk>::new();
+        let Some((job, end)) = end(tx, &self.job)? else { return Ok(Ok(page)) };
+        let (from, only_outline) = self.wanted.range().unwrap_or((end.saturating_sub(1), false));
+        let mut read = tx.connection.prepare_cached(READ)?;
+        for found in read.query_map((job, number(from), only_outline), chunk)?.take(PAGE_CHUNKS_MAX)
+        {
+            let found = found?;
+            if page.first().is_some_and(|first| found.bytes > first.bytes + PAGE_BYTES) {
+                break;
+            }
+            page.push(found);
+        }
+        Ok(Ok(page))
+    }
+}
+
+impl Operation for ReadOutputEnds {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let ends = self.jobs.iter().map(|job| end(tx, job).map(|found| found.map_or(0, |it| it.1)));
+        ends.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}

@@ -1,0 +1,7 @@
+//! The output of jobs: an append-only log of items, and of resets that replace earlier items.
+
+pub mod entry;
+pub mod limits;
+#[cfg(test)]
+mod tests;
+pub mod writer;

@@ -1,0 +1,105 @@
+//! Tests of what attempts append.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use serde_json::value::to_raw_value;
+
+use super::entry::{Body, Entry};
+use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
+use super::writer::{TooLarge, Writer};
+use crate::flow::Journal;
+use crate::id::JobId;
+use crate::store::StepRecord;
+use crate::store::output::{Chunk, ReadOutput};
+use crate::store::runs::StoredFlow;
+
+fn resume(log: &[Chunk], (run, fresh_run): (u32, u32), steps: &str) -> Writer {
+    let step = |name: &str| StepRecord::new(name.into(), 1, 0, Some("0".into()), None);
+    let steps = steps.split_whitespace().map(step).collect();
+    let mut writer = Writer::new(run, 1);
+    {
+        let read = async |request: ReadOutput| Ok(request.wanted.select(log));
+        let load = pin!(writer.load(JobId::from_bytes([1; 16]), fresh_run, read));
+        assert_eq!(load.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(())));
+    }
+    writer.resume(&Journal::new(StoredFlow { run, fresh_run, steps, ..StoredFlow::default() }, 0));
+    writer
+}
+
+fn flush(writer: &mut Writer, log: &mut Vec<Chunk>) {
+    while let Some(chunk) = writer.chunk() {
+        writer.confirm(chunk.next);
+        log.push(chunk);
+    }
+}
+
+/// Runs a script, in which `a` begins a step, `a:1` and `:1` emit, and `.` succeeds. Returns the new entries.
+fn attempt(log: &mut Vec<Chunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
+    let (mut writer, before) = (resume(log, runs, steps), log.len());
+    for word in script.split(' ') {
+        match word.split_once(':') {
+            Some((step, n)) => {
+                let step = (!step.is_empty()).then(|| step.into());
+                writer.emit(step, serde_json::from_str(n).unwrap()).unwrap();
+            }
+            None if word == "." => writer.succeed(),
+            None => writer.begin_step(word),
+        }
+        flush(&mut writer, log);
+    }
+    let entries = log[before..].iter().flat_map(|it| Body::parse(&it.body).unwrap().entries);
+    let words = entries.map(|entry| match entry {
+        Entry::Item(it) => format!("{}:{}", it.step.unwrap_or_default(), it.value),
+        Entry::Reset(it) => format!("{}<{}", it.step.unwrap_or_default(), it.from),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_later_attempt_replaces_only_what_runs_again() {
+    for (runs, steps, script, appended) in [
+        ((1, 1), "a b", ":0 :3 :5 :6 .", ":6"),
+        ((1, 1), "a", ":0 :3 b b:7 b b:8", "b<4 b:7 b<7 b:8"),
+        ((1, 1), "a b", ":0 :9 :5", "<3 :9 :5"),
+        ((1, 1), "a b", ":0 :3 .", "<5"),
+        ((1, 1), "", ":0", "a<1 b<4 <0 :0"),
+        ((2, 1), "a", ":0 :3 :5", "b<4 <5 :5"),
+        ((2, 2), "", ":0 a a:1 .", ":0 a:1"),
+    ] {
+        let log = &mut Vec::new();
+        attempt(log, (1, 1), "", ":0 a a:1 a:2 :3 b b:4 :5");
+        assert_eq!(attempt(log, runs, steps, script), appended, "{script}");
+        let loose: Vec<_> = script.split(' ').filter(|it| it.starts_with([':', '.'])).collect();
+        assert_eq!(attempt(log, runs, "a b", &loose.join(" ")), "", "the replay of {script}");
+    }
+}
+
+#[test]
+fn an_unconfirmed_chunk_is_repeated_unchanged() {
+    let mut writer = Writer::new(1, 1);
+    writer.emit(None, to_raw_value(&1).unwrap()).unwrap();
+    let first = writer.chunk();
+    writer.emit(None, to_raw_value(&2).unwrap()).unwrap();
+    assert_eq!((writer.chunk(), writer.unstored()), (first, 0..2));
+    writer.confirm(1);
+    assert_eq!((writer.chunk().unwrap().next, writer.unstored()), (2, 1..2));
+}
+
+#[test]
+fn the_limit_lasts_until_the_flow_continues() {
+    let item = |bytes: usize| to_raw_value(&"x".repeat(bytes - 2)).unwrap();
+    let (mut writer, mut log) = (Writer::new(1, 1), Vec::new());
+    assert_eq!(
+        writer.emit(None, item(ITEM_BYTES_MAX + 1)),
+        Err(TooLarge::Item(ITEM_BYTES_MAX + 1))
+    );
+    let large = item(CHUNK_BYTES as usize - ITEM_OVERHEAD);
+    while writer.emit(None, large.clone()).is_ok() {
+        assert!(writer.is_ahead());
+    }
+    flush(&mut writer, &mut log);
+    assert_eq!(log.len() as u64, OUTPUT_BYTES_MAX / CHUNK_BYTES);
+    assert_eq!(resume(&log, (1, 1), "").emit(None, item(2)), Err(TooLarge::Output));
+    assert_eq!(resume(&log, (2, 2), "").emit(None, item(2)), Ok(()));
+}

@@ -1,0 +1,218 @@
+//! Decides what one attempt appends to its job's output.
+//!
+//! A step that begins again replaces its items. Code outside of steps is repeated whenever a flow
+//! resumes, so its *loose* items are compared with the stored ones, and only a difference is written.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde_json::value::RawValue;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::entry::{Body, Entry, OutputItem, Reset};
+use super::limits::{CHUNK_BYTES, ITEM_BYTES_MAX, ITEM_OVERHEAD, OUTPUT_BYTES_MAX};
+use crate::flow::Journal;
+use crate::id::JobId;
+use crate::store::StoreResult;
+use crate::store::output::{Chunk, ReadOutput, Wanted};
+
+/// The limit that an item exceeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TooLarge {
+    /// The item has this many bytes.
+    #[error(
+        "an output item is {0} bytes as JSON, but the limit is {ITEM_BYTES_MAX}; emit it in parts"
+    )]
+    Item(usize),
+    /// The output is full.
+    #[error(
+        "the job's output has reached its limit of {OUTPUT_BYTES_MAX} bytes; store large output \
+         elsewhere, or continue the flow in a new run"
+    )]
+    Output,
+}
+
+#[derive(Debug)]
+struct Unsent {
+    entry: Entry,
+    /// The size of the output with this entry.
+    bytes: u64,
+    is_outline: bool,
+}
+
+/// The output of one attempt.
+#[derive(Debug, Default)]
+pub struct Writer {
+    run: u32,
+    attempt: u32,
+    next: u64,
+    bytes: u64,
+    base: (u64, u64),
+    /// The run that wrote the last chunk of earlier attempts.
+    last_run: u32,
+    /// The offset of the first current item of each step.
+    steps: BTreeMap<Arc<str>, u64>,
+    /// The offsets and digests of the stored loose items that this attempt has not repeated.
+    unrepeated: VecDeque<(u64, u64)>,
+    unsent: VecDeque<Unsent>,
+    /// The chunk that is sent, unchanged, until the store has confirmed it.
+    in_flight: Option<Chunk>,
+    /// The offset and the size up to which the output is stored.
+    stored: (u64, u64),
+}
+
+fn digest(value: &RawValue) -> u64 {
+    xxh3_64(value.get().as_bytes())
+}
+
+impl Writer {
+    /// Creates the writer of a job that has no output.
+    pub fn new(run: u32, attempt: u32) -> Self {
+        Self { run, attempt, ..Self::default() }
+    }
+
+    /// Learns what earlier attempts have written since `fresh_run`. Call [`resume`](Self::resume) next.
+    ///
+    /// # Errors
+    /// Returns the first error of `read`.
+    pub async fn load(
+        &mut self,
+        job: JobId,
+        fresh_run: u32,
+        mut read: impl AsyncFnMut(ReadOutput) -> StoreResult<Vec<Chunk>>,
+    ) -> StoreResult<()> {
+        let Some(last) = read(ReadOutput { job, wanted: Wanted::Last }).await?.pop() else {
+            return Ok(());
+        };
+        let body = Body::parse(&last.body)?;
+        (self.next, self.bytes, self.last_run) = (last.next, last.bytes, body.run);
+        self.stored = (last.next, last.bytes);
+        self.base = if body.run < fresh_run { self.stored } else { body.base };
+        let mut from = self.base.0;
+        while from < self.next {
+            let page = read(ReadOutput { job, wanted: Wanted::Outline(from) }).await?;
+            from = page.last().map_or(self.next, |chunk| chunk.next);
+            for chunk in page {
+                Body::parse(&chunk.body)?.entries.into_iter().for_each(|entry| self.recall(entry));
+            }
+        }
+        Ok(())
+    }
+
+    fn recall(&mut self, entry: Entry) {
+        match entry {
+            Entry::Item(OutputItem { step: Some(step), offset, .. }) => {
+                self.steps.entry(step).or_insert(offset);
+            }
+            Entry::Item(item) => self.unrepeated.push_back((item.offset, digest(&item.value))),
+            Entry::Reset(Reset { step: Some(step), .. }) => _ = self.steps.remove(&step),
+            Entry::Reset(reset) => self.unrepeated.retain(|it| it.0 < reset.from),
+        }
+    }
+
+    /// Replaces everything if the handler has nothing to replay, and otherwise what a rewind has discarded.
+    pub fn resume(&mut self, journal: &Journal) {
+        let starts_over = journal.is_blank();
+        if !starts_over && self.last_run == self.run {
+            return;
+        }
+        let mut discarded = self.steps.clone();
+        discarded.retain(|step, _| !journal.replays(step));
+        discarded.keys().for_each(|step| self.begin_step(step));
+        let first = discarded.into_values().min().unwrap_or(u64::MAX);
+        self.replace_loose(if starts_over { 0 } else { first });
+    }
+
+    /// Notes that the work of a step begins, which replaces the items of its earlier runs.
+    pub fn begin_step(&mut self, name: &str) {
+        if let Some((step, from)) = self.steps.remove_entry(name) {
+            self.push(Entry::Reset(Reset { offset: self.next, step: Some(step), from }), true);
+        }
+    }
+
+    /// Notes that the handler has succeeded, which replaces the loose items that it has not repeated.
+    pub fn succeed(&mut self) {
+        self.replace_loose(0);
+    }
+
+    fn replace_loose(&mut self, from: u64) {
+        let kept = self.unrepeated.partition_point(|it| it.0 < from);
+        if let Some(&(from, _)) = self.unrepeated.get(kept) {
+            self.unrepeated.truncate(kept);
+            self.push(Entry::Reset(Reset { offset: self.next, step: None, from }), true);
+        }
+    }
+
+    /// Appends an item, unless it only repeats a stored one.
+    ///
+    /// # Errors
+    /// Fails, and changes nothing, if the item exceeds a limit.
+    pub fn emit(&mut self, step: Option<Arc<str>>, value: Box<RawValue>) -> Result<(), TooLarge> {
+        if step.is_none() && self.unrepeated.front().is_some_and(|it| it.1 == digest(&value)) {
+            self.unrepeated.pop_front();
+            return Ok(());
+        }
+        let length = value.get().len();
+        if length > ITEM_BYTES_MAX {
+            return Err(TooLarge::Item(length));
+        }
+        let bytes =
+            self.bytes + (length + step.as_deref().map_or(0, str::len) + ITEM_OVERHEAD) as u64;
+        if bytes > self.base.1 + OUTPUT_BYTES_MAX {
+            return Err(TooLarge::Output);
+        }
+        let is_outline = match &step {
+            Some(step) => *self.steps.entry(step.clone()).or_insert(self.next) == self.next,
+            None => {
+                self.replace_loose(0);
+                true
+            }
+        };
+        self.bytes = bytes;
+        let item =
+            OutputItem { offset: self.next, run: self.run, attempt: self.attempt, step, value };
+        self.push(Entry::Item(item), is_outline);
+        Ok(())
+    }
+
+    fn push(&mut self, entry: Entry, is_outline: bool) {
+        self.unsent.push_back(Unsent { entry, bytes: self.bytes, is_outline });
+        self.next += 1;
+    }
+
+    /// Returns the offsets of the entries that the store has not confirmed.
+    pub fn unstored(&self) -> std::ops::Range<u64> {
+        self.stored.0..self.next
+    }
+
+    /// Returns `true` if the handler should wait for the store.
+    pub fn is_ahead(&self) -> bool {
+        self.bytes - self.stored.1 >= CHUNK_BYTES
+    }
+
+    /// Returns the chunk to write. It stays the same until it is [confirmed](Self::confirm).
+    pub fn chunk(&mut self) -> Option<Chunk> {
+        if self.in_flight.is_none() && !self.unsent.is_empty() {
+            let (mut entries, mut bytes, mut is_outline) = (Vec::new(), self.stored.1, false);
+            while bytes - self.stored.1 < CHUNK_BYTES
+                && let Some(unsent) = self.unsent.pop_front()
+            {
+                bytes = unsent.bytes;
+                is_outline |= unsent.is_outline;
+                entries.push(unsent.entry);
+            }
+            let next = self.stored.0 + entries.len() as u64;
+            let body = serde_json::to_string(&Body { run: self.run, base: self.base, entries });
+            let body = body.expect("names, numbers and JSON values are JSON").into();
+            self.in_flight = Some(Chunk { next, bytes, is_outline, body });
+        }
+        self.in_flight.clone()
+    }
+
+    /// Notes that the store has the chunk that ends before the offset `next`.
+    pub fn confirm(&mut self, next: u64) {
+        if let Some(chunk) = self.in_flight.take_if(|chunk| chunk.next == next) {
+            self.stored = (chunk.next, chunk.bytes);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The requests that append to and read the output of jobs.
+
+use std::sync::Arc;
+
+use super::requests::Request;
+use crate::id::JobId;
+use crate::job::Claim;
+use crate::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+
+/// Consecutive entries of a job's output, which are stored as one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// The offset after the last entry. It identifies the chunk.
+    pub next: u64,
+    /// The size of the job's output up to that offset.
+    pub bytes: u64,
+    /// Whether a later attempt needs the chunk: it has a reset, a step's first item or an item outside of steps.
+    pub is_outline: bool,
+    /// The JSON of a [`Body`](crate::output::entry::Body).
+    pub body: Arc<str>,
+}
+
+impl Chunk {
+    /// Returns the least `bytes` of the chunks that the store keeps beside this one.
+    pub fn keeps_from(&self) -> u64 {
+        self.bytes.saturating_sub(OUTPUT_BYTES_MAX)
+    }
+}
+
+/// Appends one chunk each to the output of running jobs. A repeated chunk changes nothing.
+///
+/// Later claims of such a job have `has_steps`, and its flow has `has_output`.
+#[derive(Clone, Debug)]
+pub struct AppendOutput {
+    /// The chunks, each under a different claim.
+    pub chunks: Vec<(Claim, Chunk)>,
+}
+
+/// The store's answer for one chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Appended {
+    /// The chunk is stored.
+    Stored,
+    /// The job is not running under this claim.
+    NotOwner,
+    /// Another transaction has locked the job. Send the chunk again.
+    Locked,
+}
+
+impl Request for AppendOutput {
+    type Response = Vec<Appended>;
+}
+
+/// Reads one page of a job's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReadOutput {
+    /// The job.
+    pub job: JobId,
+    /// The chunks to read.
+    pub wanted: Wanted,
+}
+
+impl Request for ReadOutput {
+    type Response = Vec<Chunk>;
+}
+
+/// A selection of chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wanted {
+    /// The chunks with entries from this offset on.
+    All(u64),
+    /// Those of them that [later attempts need](Chunk::is_outline).
+    Outline(u64),
+    /// The last chunk.
+    Last,
+}
+
+impl Wanted {
+    /// Returns the offset and whether only the outline is wanted, or `None` for the last chunk.
+    pub fn range(self) -> Option<(u64, bool)> {
+        let (Self::All(from) | Self::Outline(from)) = self else { return None };
+        Some((from.min(i64::MAX.unsigned_abs()), matches!(self, Self::Outline(_))))
+    }
+
+    /// Returns the page that a store with these chunks answers with.
+    pub fn select(self, chunks: &[Chunk]) -> Vec<Chunk> {
+        let Some((from, only_outline)) = self.range() else {
+            return Vec::from_iter(chunks.last().cloned());
+        };
+        let rest = &chunks[chunks.partition_point(|it| it.next <= from)..];
+        let mut rest = rest.iter().filter(|it| it.is_outline || !only_outline).peekable();
+        let most = rest.peek().map_or(0, |first| first.bytes + PAGE_BYTES);
+        rest.take(PAGE_CHUNKS_MAX).take_while(|it| it.bytes <= most).cloned().collect()
+    }
+}
+
+/// Reads the offset after the last entry of each job. It is 0 if the job has no output or is unknown.
+#[derive(Clone, Debug)]
+pub struct ReadOutputEnds {
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+}
+
+impl Request for ReadOutputEnds {
+    type Response = Vec<u64>;
+}

@@ -1,0 +1,46 @@
+//! The output of jobs in the in-memory table.
+
+use super::{Apply, JobTable, Row};
+use crate::id::JobId;
+use crate::job::JobState;
+use crate::store::clock::StoreTime;
+use crate::store::error::StoreResult;
+use crate::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+
+impl JobTable {
+    /// Returns the output of a job, if the job is known.
+    pub fn output(&self, job: &JobId) -> Option<&[Chunk]> {
+        Some(self.rows.get(self.seqs.get(job)?)?.output.as_slice())
+    }
+}
+
+impl Apply<AppendOutput> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &AppendOutput) -> StoreResult<Vec<Appended>> {
+        let answers = m.chunks.iter().map(|(claim, chunk)| {
+            let runs = |row: &Row| row.state == JobState::Running && row.token == claim.token;
+            let append = |row: &mut Row| {
+                if let Err(at) = row.output.binary_search_by_key(&chunk.next, |it| it.next) {
+                    row.output.insert(at, chunk.clone());
+                }
+                let old = row.output.partition_point(|it| it.bytes < chunk.keeps_from());
+                row.output.drain(..old);
+                Appended::Stored
+            };
+            self.change_if(&claim.job, runs, append).unwrap_or(Appended::NotOwner)
+        });
+        Ok(answers.collect())
+    }
+}
+
+impl Apply<ReadOutput> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadOutput) -> StoreResult<Vec<Chunk>> {
+        Ok(m.wanted.select(self.output(&m.job).unwrap_or_default()))
+    }
+}
+
+impl Apply<ReadOutputEnds> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadOutputEnds) -> StoreResult<Vec<u64>> {
+        let last = m.jobs.iter().map(|job| self.output(job)?.last());
+        Ok(last.map(|chunk| chunk.map_or(0, |it| it.next)).collect())
+    }
+}
