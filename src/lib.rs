@@ -156,6 +156,8 @@ mod job_pages {
     struct DurableActors;
     #[doc = include_str!("../docs/jobs/singletons.md")]
     struct Singletons;
+    #[doc = include_str!("../docs/jobs/live.md")]
+    struct Live;
     #[doc = include_str!("../docs/operating/actors.md")]
     struct ManagingActors;
     #[doc = include_str!("../docs/jobs/tenants.md")]

@@ -65,9 +65,9 @@ impl<E: Send + 'static, S: Send + 'static> Subscription<E, S> {
     /// # Panics
     /// Panics outside an actix or tokio runtime, because it spawns a task.
     pub fn deliver_to(mut self, recipient: Recipient<Delivery<E, S>>) {
-        tokio::spawn(async move {
+        tokio::runtime::Handle::current().spawn(async move {
             while recipient.connected() {
-                let Ok(next) = tokio::time::timeout(CHECK_RECIPIENT_EVERY, self.next()).await
+                let Ok(next) = actix_rt::time::timeout(CHECK_RECIPIENT_EVERY, self.next()).await
                 else {
                     continue;
                 };

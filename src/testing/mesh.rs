@@ -27,6 +27,7 @@ use crate::node::{Config, Mesh, MeshBuilder, StartError, Store};
 use crate::outcome::Outcome;
 use crate::testing::context::ContextBuilder;
 use crate::testing::driver::Driver;
+use crate::wiring::live::TEST_LEASE;
 use crate::wiring::placement::Placement;
 
 /// A node for tests, with manual job execution and a simulated clock.
@@ -139,7 +140,7 @@ impl TestMesh {
         let (mesh, mut runners) = builder.launch_on_own_thread().await?;
         runners.extensions =
             runners.extensions.with(StepStore::of(mesh.store())).with(TestClock(now_ms.clone()));
-        let node = NodeId::new("TestMesh::drain").expect("a name");
+        let node = NodeId::new(TEST_LEASE).expect("a name");
         let register = Register {
             node: node.clone(),
             at_least: Generation(1),

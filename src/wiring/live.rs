@@ -14,6 +14,9 @@ use crate::wiring::unstarted::UnstartedNode;
 
 const HUB: &str = "LiveHub";
 
+/// The name of the lease under which `TestMesh` claims jobs. No hub answers to it.
+pub(crate) const TEST_LEASE: &str = "TestMesh::drain";
+
 /// Returns the function that builds the hub on its arbiter.
 pub(super) fn connect(
     w: &mut Wiring,
@@ -32,7 +35,7 @@ pub(super) fn connect(
             let mut peers: BTreeSet<NodeId> =
                 table.load().present().map(|it| it.id.clone()).collect();
             peers.extend(identity.links().unlinked().map(|(node, _)| node.clone()));
-            peers.remove(&identity.node);
+            peers.retain(|node| *node != identity.node && node.as_str() != TEST_LEASE);
             Box::pin(std::future::ready(peers))
         });
         LiveHub::new(commands, find_peers, recipients)

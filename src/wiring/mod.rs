@@ -7,7 +7,7 @@
 mod courier;
 mod durable;
 mod jobs;
-mod live;
+pub(crate) mod live;
 mod membership;
 pub(crate) mod node;
 #[cfg(target_os = "linux")]

@@ -19,6 +19,7 @@ mod handlers;
 mod late;
 mod limits;
 mod linear;
+mod live;
 mod node;
 #[cfg(target_os = "linux")]
 mod passes;

@@ -23,7 +23,8 @@ struct Pending {
 enum Phase {
     #[default]
     Following,
-    Reading,
+    /// Has the versions that were replaced since the read began, one of which it may return.
+    Reading(Vec<i64>),
     /// Waits until this time for the changes that lead to the state read.
     CatchingUp(State, Instant),
 }
@@ -65,24 +66,29 @@ impl Follower {
     }
 
     pub(super) fn begin_read(&mut self) {
-        (self.phase, self.is_in_doubt) = (Phase::Reading, false);
+        (self.phase, self.is_in_doubt) = (Phase::Reading(Vec::new()), false);
         self.pending.iter_mut().for_each(|it| it.is_covered = true);
     }
 
     pub(super) fn end_read(&mut self, now: Instant, state: Option<State>) {
         // The read may be that of an earlier subscription.
-        if matches!(self.phase, Phase::Reading) {
-            self.is_in_doubt |= state.is_none();
-            self.phase =
-                state.map_or(Phase::Following, |it| Phase::CatchingUp(it, now + OVERTAKEN_WAIT));
-        }
+        let Phase::Reading(replaced) = &self.phase else { return };
+        self.is_in_doubt |= state.is_none();
+        self.phase = match state {
+            Some(state) if replaced.contains(&state.version) => {
+                self.pending.retain(|it| !it.is_covered);
+                Phase::Following
+            }
+            Some(state) => Phase::CatchingUp(state, now + OVERTAKEN_WAIT),
+            None => Phase::Following,
+        };
     }
 
     /// Returns the next update for the subscribers.
     pub(super) fn poll(&mut self, now: Instant) -> Option<Update> {
         let (read, until) = match &self.phase {
-            Phase::Reading => return None,
-            Phase::Following => return self.step(0),
+            Phase::Reading(replaced) if replaced.len() >= PENDING_CHANGES_MAX => return None,
+            Phase::Reading(_) | Phase::Following => return self.step(0),
             Phase::CatchingUp(read, until) => (read.clone(), *until),
         };
         let has_arrived = self.version == Some(read.version);
@@ -108,7 +114,10 @@ impl Follower {
             0 => self.creation_of(read)?,
             version => self.pending.iter().position(|it| it.change.from == version)?,
         };
-        let state = self.pending.remove(at)?.change.to;
+        let Change { from, to: state } = self.pending.remove(at)?.change;
+        if let Phase::Reading(replaced) = &mut self.phase {
+            replaced.push(from);
+        }
         self.version = Some(state.version);
         Some(Update::Events(messages(&state)))
     }

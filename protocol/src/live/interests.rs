@@ -88,7 +88,7 @@ impl Interests {
         for node in live {
             let subjects: Vec<Subject> = if self.peers.get(node).is_none_or(|at| *at <= now) {
                 self.peers.insert(node.clone(), now + RENEW_EVERY);
-                self.forget(node, |it| it.heard_at + TERM <= now);
+                self.forget(node, |it| it.is_some_and(|it| it.heard_at + TERM <= now));
                 self.subjects.keys().cloned().collect()
             } else {
                 new.clone()
@@ -101,9 +101,9 @@ impl Interests {
     }
 
     /// Gives up on a node, whose last messages may be lost.
-    fn forget(&mut self, node: &NodeId, is_over: impl Fn(&Progress) -> bool) {
+    fn forget(&mut self, node: &NodeId, is_over: impl Fn(Option<&Progress>) -> bool) {
         for (subject, nodes) in &mut self.subjects {
-            if nodes.get(node).is_some_and(&is_over) {
+            if is_over(nodes.get(node)) {
                 nodes.remove(node);
                 if !self.starting.contains_key(subject) {
                     self.updates.push_back(reset(subject, 0));

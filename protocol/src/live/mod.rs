@@ -18,3 +18,5 @@ mod interests;
 pub mod limits;
 mod states;
 pub mod subject;
+#[cfg(test)]
+mod tests;

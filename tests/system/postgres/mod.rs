@@ -17,6 +17,7 @@ mod guest;
 mod json;
 mod late_start;
 mod limits;
+mod live;
 mod live_upgrade;
 mod lost_replies;
 mod meshes;
