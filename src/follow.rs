@@ -1,21 +1,18 @@
 //! Follows a job, as a stream of its states, its progress and its outcome.
 
-use std::time::Duration;
+pub(crate) mod tail;
 
-use futures_util::stream::{self, BoxStream, StreamExt};
+use std::future::ready;
+
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use meshwork_actors::jobs::messages::OutcomeError;
-use meshwork_actors::store::messages::{AskStore, StoreHandle};
-use meshwork_protocol::backoff::backoff;
-use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
 use meshwork_protocol::progress::Progress;
-use meshwork_protocol::store::{JobRow, Lookup};
+use meshwork_protocol::store::JobRow;
 use serde::de::DeserializeOwned;
 
+use self::tail::{Event, Events};
 use crate::outcome::Outcome;
-
-/// The first and the longest pause between two reads. Nodes write progress once per second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 /// A change of a job that [`Mesh::follow`](crate::Mesh::follow) has seen.
 ///
@@ -45,43 +42,13 @@ pub enum JobUpdate<T> {
     Finished(Outcome<T>),
 }
 
-/// Returns the job's row whenever it has changed, until it has an outcome. It rides out outages.
-pub(crate) fn rows(
-    store: &StoreHandle,
-    job: JobId,
-) -> BoxStream<'static, Result<JobRow, OutcomeError>> {
-    let first = Some((store.lookup.clone(), None, 0_u32));
-    let rows = stream::unfold(first, move |state| async move {
-        let (store, last, mut reads) = state?;
-        let error = loop {
-            if crate::handler::effects::is_in_actor() {
-                break OutcomeError::InActor;
-            }
-            if let Some(pauses) = reads.checked_sub(1) {
-                actix_rt::time::sleep(backoff(PAUSES.0, pauses, PAUSES.1)).await;
-            }
-            reads = reads.saturating_add(1);
-            match store.call(Lookup { jobs: vec![job] }).await.map(|mut rows| rows.pop()) {
-                Ok(None) => break OutcomeError::NoSuchJob(job),
-                Ok(Some(row)) if last.as_ref() != Some(&row) => {
-                    let next = row.recorded.is_none().then(|| (store, Some(row.clone()), reads));
-                    return Some((Ok(row), next));
-                }
-                Err(error) if !error.is_retryable() => break OutcomeError::Stopped,
-                _ => {}
-            }
-        };
-        Some((Err(error), None))
-    });
-    rows.boxed()
-}
-
 pub(crate) fn updates<T: DeserializeOwned + Send + 'static>(
-    store: &StoreHandle,
-    job: JobId,
+    events: Events,
 ) -> BoxStream<'static, Result<JobUpdate<T>, OutcomeError>> {
     let (mut last_state, mut last_progress) = (None, None);
-    let updates = rows(store, job).flat_map(move |row| {
+    let rows = events
+        .try_filter_map(|it| ready(Ok(if let Event::Row(row) = it { Some(row) } else { None })));
+    let updates = rows.flat_map(move |row| {
         let updates = row.map(|JobRow { state, progress, recorded, .. }| {
             let has_moved = last_state.replace(state) != Some(state) && recorded.is_none();
             let progress =

@@ -18,6 +18,7 @@ pub mod durable;
 pub mod jobs;
 pub mod live;
 pub mod membership;
+pub mod output;
 #[cfg(target_os = "linux")]
 pub mod passes;
 pub mod platform;

@@ -179,6 +179,14 @@ pub(crate) fn ask<F>(flag: Option<&Database>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(Admin<'_>) -> Fallible<ExitCode>,
 {
+    with_client(flag, async move |client| work(Admin::new(client.store(), None)).await)
+}
+
+/// Does the same as [`ask`] for a command that needs the whole client.
+pub(crate) fn with_client<F>(flag: Option<&Database>, work: F) -> ExitCode
+where
+    F: AsyncFnOnce(&Client) -> Fallible<ExitCode>,
+{
     let database = match Database::named(flag) {
         Ok(database) => database.unwrap_or_default(),
         Err(error) => {
@@ -188,7 +196,7 @@ where
     };
     let done = System::new().block_on(async {
         let client = database.open(Make::No).await?;
-        let done = work(Admin::new(client.store(), None)).await.map_err(|e| e.to_string());
+        let done = work(&client).await.map_err(|e| e.to_string());
         // What was asked for has its answer, but where a signal has cut it off.
         client.close().await;
         done

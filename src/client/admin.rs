@@ -18,6 +18,7 @@ use meshwork_protocol::store::{
 use super::Client;
 use crate::durable::actor::DurableActor;
 use crate::durable::calls::{CallError, StateError, may_await, state};
+use crate::follow::tail::{Events, events};
 use crate::follow::{JobUpdate, updates};
 
 /// Each of these methods has the semantics and the errors of the [`Mesh`](crate::Mesh) method with the
@@ -70,8 +71,12 @@ impl Client {
         &self,
         ticket: &Ticket<J>,
     ) -> BoxStream<'static, Result<JobUpdate<J::Output>, OutcomeError>> {
+        updates(self.tail(ticket.id(), None))
+    }
+
+    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> Events {
         match self.open_store() {
-            Ok(store) => updates(store, ticket.id()),
+            Ok(_) => events(self.0.connection.poller.clone(), Some(self.live().clone()), job, from),
             Err(_) => Box::pin(futures_util::stream::iter([Err(OutcomeError::Stopped)])),
         }
     }

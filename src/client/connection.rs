@@ -5,6 +5,7 @@ use std::time::Duration;
 use actix_rt::System;
 use actix_rt::time::timeout;
 use futures_util::future::BoxFuture;
+use meshwork_actors::output::poller::Poller;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::messages::StoreHandle;
@@ -26,6 +27,7 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct Connection {
     pub(super) store: StoreHandle,
     pub(super) live: ClientLive,
+    pub(super) poller: Poller,
     pub(super) awaits: mpsc::Sender<Awaited>,
     /// The jobs that this client has cancelled, which its callers may await.
     pub(super) cancelled: mpsc::Sender<JobId>,
@@ -65,7 +67,7 @@ impl Connection {
             };
             let (live, route) = ClientLive::start(&store, &name, notices.is_some());
             // If the caller has given up, the channels below are closed too.
-            drop(opened.send(Ok((store.clone(), live))));
+            drop(opened.send(Ok((store.clone(), live, Poller::start(&store)))));
             tokio::select! {
                 () = outcomes::serve(&store, name, notices, &route, awaited, cancellations) => {}
                 _ = closing.changed() => {}
@@ -78,8 +80,8 @@ impl Connection {
         thread.spawn(|| System::new().block_on(serve())).map_err(|error| {
             StoreError::Failed(format!("failed to start the client's thread: {error}"))
         })?;
-        let (store, live) = handle.await.unwrap_or(Err(StoreError::Stopped))?;
-        Ok(Self { store, live, awaits, cancelled, is_closing })
+        let (store, live, poller) = handle.await.unwrap_or(Err(StoreError::Stopped))?;
+        Ok(Self { store, live, poller, awaits, cancelled, is_closing })
     }
 
     pub(super) fn is_closed(&self) -> bool {

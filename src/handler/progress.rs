@@ -5,7 +5,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_rt::time::timeout;
+use meshwork_actors::live::handle::Live;
+use meshwork_actors::output::news::News;
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::output::limits::ANNOUNCED_REPORTS_MAX;
 use meshwork_protocol::progress::Progress;
 use tokio::sync::Notify;
 
@@ -27,6 +30,8 @@ pub(crate) struct ProgressBoard {
 struct Reports {
     unwritten: BTreeMap<Claim, Progress>,
     in_flight: BTreeSet<Claim>,
+    /// How many reports were made for followers since the last write.
+    announced: BTreeMap<Claim, usize>,
 }
 
 impl ProgressBoard {
@@ -35,11 +40,19 @@ impl ProgressBoard {
         self.changed.notify_one();
     }
 
+    fn may_announce(&self, claim: Claim) -> bool {
+        let mut reports = self.reports();
+        let count = reports.announced.entry(claim).or_default();
+        *count += 1;
+        *count <= ANNOUNCED_REPORTS_MAX
+    }
+
     /// Waits for a report, and takes all that there are. Call [`rest`](Self::rest) after writing them.
     pub(crate) async fn take(&self) -> Vec<(Claim, Progress)> {
         loop {
             self.changed.notified().await;
             let mut reports = self.reports();
+            reports.announced.clear();
             let taken = std::mem::take(&mut reports.unwritten);
             if !taken.is_empty() {
                 reports.in_flight = taken.keys().copied().collect();
@@ -106,7 +119,14 @@ impl JobContext {
     /// ```
     pub fn progress(&self, done: u64, total: u64, note: impl AsRef<str>) {
         if let Some(board) = self.0.extensions.get::<ProgressBoard>() {
-            board.say(self.0.job.claim(), Progress::new(done, total, note.as_ref()));
+            let (claim, progress) = (self.0.job.claim(), Progress::new(done, total, note.as_ref()));
+            if let Some(live) = self.0.extensions.get::<Live>()
+                && !live.is_idle()
+                && board.may_announce(claim)
+            {
+                News::Progress(&progress.to_string()).announce(&live, claim.job);
+            }
+            board.say(claim, progress);
         }
     }
 }

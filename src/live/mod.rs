@@ -4,10 +4,14 @@
 //! A slow subscriber delays nobody. It gets [`Missed`](crate::Delivery::Missed) and a new snapshot.
 
 mod actors;
+mod output;
 mod subscription;
 mod topic;
 
 pub use meshwork_protocol::live::error::LiveError;
+pub use meshwork_protocol::output::entry::{OutputItem, Reset};
 
+pub use self::output::{OutputStream, OutputUpdate};
 pub use self::subscription::Subscription;
 pub use self::topic::Topic;
+pub use crate::handler::steps::emit::Emitter;

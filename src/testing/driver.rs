@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use meshwork_actors::durable::stage::Stage;
 use meshwork_actors::jobs::attempt::attempted;
+use meshwork_actors::output::news::News;
 use meshwork_actors::runtime::guard::Guarded;
 use meshwork_actors::store::messages::StoreRequest;
 use meshwork_protocol::durable::Host;
@@ -122,6 +123,7 @@ impl Driver {
             } else {
                 self.run_with_calls(job, excluded.clone(), ends).await;
             }
+            News::Changed.announce(self.mesh.live(), id);
             self.mesh.hint_outcome(id).await;
             true
         })

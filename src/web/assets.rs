@@ -61,6 +61,7 @@ pub(super) const ASSETS: &[Asset] = &[
     asset!("app/limits.js"),
     asset!("app/nodes.js"),
     asset!("app/notice.js"),
+    asset!("app/output.js"),
     asset!("app/overview.js"),
     asset!("app/parts.js"),
     asset!("app/plot.js"),

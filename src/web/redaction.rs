@@ -19,6 +19,8 @@ pub enum JobPart {
     /// The log of a failed attempt: an array of events, each with an object `fields` of strings. It is
     /// hidden as a whole if anything was hidden in another part of the job.
     Log,
+    /// An item of the job's [output](crate::JobContext::emit).
+    Output,
 }
 
 impl JobPart {
@@ -30,6 +32,7 @@ impl JobPart {
             Part::Metadata => Self::Metadata,
             Part::ActorState => Self::ActorState,
             Part::Log => Self::Log,
+            Part::Output => Self::Output,
         }
     }
 }

@@ -245,7 +245,8 @@ impl Jobs {
         running.push(unstarted.collector.start(work, deaths, {
             let identity = w.reads("ResultCollector", &shared.identity);
             let metrics = w.writes("ResultCollector", &shared.metrics);
-            move |_| ResultCollector::new(&identity, metrics, recipients.collector)
+            let live = shared.live.clone();
+            move |_| ResultCollector::new(&identity, metrics, recipients.collector).announcing(live)
         }));
         let started = before_handlers(running);
         let shards = unstarted.shards.into_iter().zip(&arbiters.tenants).enumerate();

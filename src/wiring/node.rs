@@ -19,6 +19,7 @@ use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{Leave, ReadRoundTrips, SetKeyring};
 use meshwork_actors::membership::ring_keeper::RingKeeper;
+use meshwork_actors::output::appender::Appender;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
@@ -273,7 +274,9 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
-    let extensions = extensions.with(live.clone());
+    let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());
+    arbiters.work.spawn(appends);
+    let extensions = extensions.with(live.clone()).with(appender);
     let (stop_sender, stop) = watch::channel(None);
     let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);

@@ -191,6 +191,10 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
         end = timed(limit, run) => end,
         () = cancelled_for(cancelled, grace) => AttemptEnd::Cancelled,
     };
+    // The outcome follows every item, also after a timeout or a panic.
+    if let Some(output) = steps.output.get() {
+        Box::pin(output.finish(matches!(end, AttemptEnd::Succeeded(_)))).await;
+    }
     // A sleep uses up no attempt, even if the time ran out while it waited for other steps.
     if matches!(end, AttemptEnd::TimedOut { .. })
         && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())

@@ -298,6 +298,11 @@ pub enum OutcomeError {
          DurableContext::send, and let the receiver send a message back"
     )]
     InActor,
+    /// The item at this offset of the job's output cannot be deserialized, for this reason.
+    #[error(
+        "item {0} of the job's output cannot be deserialized; read it as the type that the handler emits: {1}"
+    )]
+    ItemNotDecoded(u64, String),
 }
 
 impl OutcomeError {

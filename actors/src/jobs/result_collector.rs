@@ -18,7 +18,7 @@
 //! - a `Cancelled` hint to the node that runs a cancelled job, or [`JobCancelled`] if that is this
 //!   node;
 //! - watches, and the hints that answer them, to the relay;
-//! - job events to subscribers.
+//! - job events to subscribers, and the starts and ends of attempts to the jobs' followers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,8 +40,10 @@ use tokio::sync::oneshot;
 use crate::jobs::messages::{
     Await, AwaitWithin, CancelJobs, JobEvent, JobEvents, MessageEvents, OutcomeError, SubscribeJobs,
 };
+use crate::live::handle::Live;
 use crate::membership::hints::Hints;
 use crate::membership::messages::{EndedElsewhere, JobCancelled, RelayHint, Watched};
+use crate::output::news::News;
 #[cfg(target_os = "linux")]
 use crate::passes::{
     awaits::PassAwaits,
@@ -90,6 +92,7 @@ pub struct ResultCollector {
     passes: PassAwaits,
     waiters: HashMap<WaiterId, Waiter>,
     last_waiter: u64,
+    live: Option<Live>,
     metrics: Arc<Metrics>,
     subscribers: Subscribers<JobEvent, MetricsSnapshot>,
     /// None in a process that only has passes.
@@ -102,6 +105,20 @@ impl ResultCollector {
         let outcomes = Outcomes::new(identity.node.clone(), Clock.now());
         let collector = Self::of(outcomes, metrics, Some(recipients));
         Self { me: Some(identity.node.clone()), ..collector }
+    }
+
+    /// Announces the starts and ends of attempts through `live`.
+    #[must_use]
+    pub fn announcing(self, live: Live) -> Self {
+        Self { live: Some(live), ..self }
+    }
+
+    fn announce(&self, event: &JobEvent) {
+        if let (JobEvent::Started { job, .. } | JobEvent::Ended { job, .. }, Some(live)) =
+            (event, &self.live)
+        {
+            News::Changed.announce(live, *job);
+        }
     }
 
     /// A collector of passes alone: it knows of no job.
@@ -117,6 +134,7 @@ impl ResultCollector {
             passes: PassAwaits::default(),
             waiters: HashMap::new(),
             last_waiter: 0,
+            live: None,
             metrics,
             subscribers: Subscribers::default(),
             recipients,
@@ -326,6 +344,7 @@ impl Handler<JobEvents> for ResultCollector {
 
     fn handle(&mut self, JobEvents(events): JobEvents, ctx: &mut Self::Context) {
         for event in &events {
+            self.announce(event);
             self.emit(event, ctx);
         }
         self.inputs(events.into_iter().filter_map(outcome), ctx);
@@ -337,6 +356,7 @@ impl Handler<MessageEvents> for ResultCollector {
 
     fn handle(&mut self, MessageEvents(events): MessageEvents, ctx: &mut Self::Context) {
         for (event, _) in &events {
+            self.announce(event);
             self.emit(event, ctx);
         }
         let awaited = events.into_iter().filter(|(_, is_awaited)| *is_awaited);

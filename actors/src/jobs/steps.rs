@@ -14,6 +14,7 @@ use meshwork_protocol::store::{Saved, StoreResult};
 use meshwork_protocol::time::Instant;
 use serde_json::value::RawValue;
 
+use crate::output::appender::AttemptOutput;
 use crate::store::notices::Arrivals;
 
 /// A write of a step. It can be awaited after the handler has dropped the step.
@@ -30,6 +31,8 @@ pub struct Steps {
     pub handler: OnceLock<(&'static str, Option<Duration>)>,
     /// How JSON changes the handler's result, if it does.
     pub lossy_result: OnceLock<serde_json::Error>,
+    /// The output, if this attempt or an earlier one has emitted any.
+    pub output: OnceLock<Arc<AttemptOutput>>,
 }
 
 /// A journal, and what is needed to drive it.

@@ -206,6 +206,16 @@ impl Journal {
         journal
     }
 
+    /// Returns `true` if a new journal has no step to replay.
+    pub fn is_blank(&self) -> bool {
+        self.steps.is_empty() && self.history.failures.is_empty()
+    }
+
+    /// Returns `true` if a new journal has the step, or a handled failure of it.
+    pub fn replays(&self, name: &str) -> bool {
+        self.steps.contains_key(name) || self.history.failures.contains_key(name)
+    }
+
     /// Returns why a handler with this `version` has to leave the flow to another node, if it has to.
     pub fn is_too_new(&self, version: u32) -> Option<String> {
         if self.history.is_unreadable {

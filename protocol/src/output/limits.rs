@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+pub use crate::store::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+
 /// The size of one item as JSON. A chunk with such an item still fits into an announcement.
 pub const ITEM_BYTES_MAX: usize = 256 << 10;
 /// What an item counts beside its JSON and its step's name. This also bounds the number of items.
 pub const ITEM_OVERHEAD: usize = 64;
-/// The size of a job's items, replaced ones included. A flow that continues gets this much again, and
-/// the store deletes its oldest chunks to stay at this size.
-pub const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 /// A chunk ends with the entry that fills it. A handler that is this far ahead waits for the store.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 /// A write ends with the chunk that fills it, so that it does not hold up the starts and ends of jobs.
@@ -18,10 +17,6 @@ pub const WRITE_BYTES: usize = 1 << 20;
 pub const WRITE_EVERY: Duration = Duration::from_millis(15);
 /// The backoff after a request that the store has failed.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The chunks of one page, which bounds the rows that a read returns.
-pub const PAGE_CHUNKS_MAX: usize = 512;
-/// The size of a page after its first chunk, which bounds the memory of a late reader.
-pub const PAGE_BYTES: u64 = 256 << 10;
 /// The jobs of one poll. Further jobs take turns, so idle readers put a bounded load on the store.
 pub const POLLED_JOBS_MAX: usize = 128;
 /// The shortest and the longest pause between two polls.

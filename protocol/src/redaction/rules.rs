@@ -17,6 +17,7 @@ pub enum Part {
     Metadata,
     ActorState,
     Log,
+    Output,
 }
 
 /// Receives the *owner* of a value, which is the handler or actor that it came from, if that is known.

@@ -1,11 +1,13 @@
 //! The requests that append to and read the output of jobs.
 
+pub mod limits;
+
 use std::sync::Arc;
 
+use self::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 use super::requests::Request;
 use crate::id::JobId;
 use crate::job::Claim;
-use crate::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 
 /// Consecutive entries of a job's output, which are stored as one row.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -36,6 +36,8 @@ pub struct StoredFlow {
     pub has_compensations: bool,
     /// Whether the job is running, and has been cancelled.
     pub is_cancelled: bool,
+    /// Whether any run has stored output.
+    pub has_output: bool,
     /// The steps, in the order in which they were stored.
     pub steps: Vec<StepRecord>,
 }
@@ -43,7 +45,15 @@ pub struct StoredFlow {
 impl Default for StoredFlow {
     fn default() -> Self {
         let (has_compensations, is_cancelled) = (false, false);
-        Self { run: 1, fresh_run: 1, version: 0, has_compensations, is_cancelled, steps: vec![] }
+        Self {
+            run: 1,
+            fresh_run: 1,
+            version: 0,
+            has_compensations,
+            is_cancelled,
+            has_output: false,
+            steps: vec![],
+        }
     }
 }
 

@@ -127,6 +127,10 @@ pub(crate) struct JobsArgs {
     #[arg(conflicts_with_all = ["state", "handler", "tenant", "key", "status", "queue", "error", "arguments", "flow_version", "halted", "waits_for", "unique", "metadata", "since", "older_than", "limit"])]
     pub(crate) id: Option<JobId>,
 
+    /// Print the job's output as it arrives, and then its outcome. Exits with 1 unless the job succeeds
+    #[arg(long, requires = "id")]
+    pub(crate) follow: bool,
+
     /// Only jobs with this routing key
     #[arg(long, value_name = "TEXT")]
     pub(crate) key: Option<String>,

@@ -10,7 +10,7 @@ use meshwork_protocol::store::limits::LIST_MAX;
 
 use crate::cli::database::{self, Fallible};
 use crate::cli::jobs::args::JobsArgs;
-use crate::cli::jobs::show;
+use crate::cli::jobs::{follow, show};
 use crate::cli::output;
 use crate::cli::text::print;
 
@@ -19,6 +19,11 @@ const AWAITED_SHOWN: usize = 20;
 
 /// Lists jobs, or shows one.
 pub(crate) fn run(args: &JobsArgs) -> ExitCode {
+    if let Some(id) = args.id.filter(|_| args.follow) {
+        return database::with_client(args.store.db.as_ref(), async |client| {
+            follow::run(client, id, args.store.json).await
+        });
+    }
     database::ask(args.store.db.as_ref(), async |admin| match args.id {
         Some(id) => one(admin, id, args.store.json).await,
         None => list(admin, args).await,

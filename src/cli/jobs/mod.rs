@@ -15,6 +15,7 @@ pub(crate) mod change;
 pub(crate) mod dead;
 pub(crate) mod enqueue;
 pub(crate) mod flags;
+mod follow;
 mod import;
 pub(crate) mod limits;
 pub(crate) mod list;

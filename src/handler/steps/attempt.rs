@@ -12,6 +12,7 @@ use meshwork_protocol::flow::{Blame, Fault, Journal, Stop};
 use meshwork_protocol::job::{AttemptEnd, Disposition, RetryPolicy};
 use meshwork_protocol::store::runs::{Continue, Continued};
 
+use super::emit;
 use super::kin::check_result;
 use super::state::{self, flow, now_ms, store_notes};
 use super::store::{NodeFlows, StepStore};
@@ -49,13 +50,21 @@ async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
         Ok(known) => known,
         Err(error) => return Some(store_failure(cx, &format!("read the job's steps: {error}"))),
     };
-    let error = {
+    let has_output = known.flow.has_output;
+    let too_new = {
         let polls = Polls::new(&known, job.spec.terms.serial.is_some());
         let hints = hints.filter(|_| !known.quiet.is_empty());
         let flow = &mut *cx.0.steps.get_or_init(|| Journal::new(known.flow, version));
         (flow.polls, flow.hints) = (polls, hints);
-        flow.journal.is_too_new(version)?
+        flow.journal.is_too_new(version)
     };
+    if too_new.is_none()
+        && has_output
+        && let Err(error) = emit::resume(cx).await
+    {
+        return Some(store_failure(cx, &format!("read the job's output: {error}")));
+    }
+    let error = too_new?;
     if let Some(end) = pass_on(cx, &[], &error).await {
         return Some(end);
     }

@@ -5,6 +5,7 @@
 pub(crate) mod attempt;
 mod bell;
 mod context;
+pub(crate) mod emit;
 pub(crate) mod family;
 pub(crate) mod kin;
 pub(crate) mod running;

@@ -213,12 +213,23 @@ impl<'a> Running<'a> {
         work: impl Future<Output = Result<T, JobError>>,
     ) -> Result<T, JobError> {
         polling::attribute(None);
+        if let Some(output) = self.cx.0.steps.output.get() {
+            output.change(|writer| writer.begin_step(self.name));
+        }
         let returned = Scope::of_step(self.cx, self.name).enter(work).await;
         let is_spoiled = flow(self.cx).journal.branches.is_spoiled(self.name);
         if is_spoiled {
             return self.block().await;
         }
+        self.store_output().await?;
         returned.map_err(|error| self.fail(error))
+    }
+
+    /// Stores the items so far. A step that is stored never emits them again.
+    pub(super) async fn store_output(&self) -> Result<(), JobError> {
+        let Some(output) = self.cx.0.steps.output.get() else { return Ok(()) };
+        let Err(error) = output.flush().await else { return Ok(()) };
+        self.fault(Fault::Store, error).await
     }
 
     /// Notes that the handler gets this error, and that the step has had no effect.

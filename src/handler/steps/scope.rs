@@ -17,6 +17,8 @@ pub(super) struct Scope {
     pub(super) steps: Vec<Arc<str>>,
     /// Whether one of them is a race.
     is_racing: bool,
+    /// Whether one of them is stored by its own work, in a transaction of the application.
+    commits_itself: bool,
 }
 
 impl Scope {
@@ -43,6 +45,21 @@ impl Scope {
     /// Returns the scope of the branches of a race that the caller runs.
     pub(super) fn of_race(cx: &JobContext) -> Self {
         Self { is_racing: true, ..Self::current(cx).unwrap_or_default() }
+    }
+
+    /// Returns the scope of work that stores the caller's step itself.
+    #[cfg(feature = "postgres")]
+    pub(super) fn of_own_transaction() -> Self {
+        Self { commits_itself: true, ..SCOPE.try_with(Self::clone).unwrap_or_default() }
+    }
+
+    /// Returns the caller's innermost step, also in another task than the handler's, and `commits_itself`.
+    pub(super) fn innermost(cx: &JobContext) -> (Option<Arc<str>>, bool) {
+        let own = SCOPE.try_with(|it| {
+            let is_own = it.attempt == 0 || it.attempt == Self::of_handler(cx).attempt;
+            is_own.then(|| (it.steps.last().cloned(), it.commits_itself))
+        });
+        own.ok().flatten().unwrap_or_default()
     }
 
     pub(super) fn enter<F: Future>(self, work: F) -> TaskLocalFuture<Self, F> {

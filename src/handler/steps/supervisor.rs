@@ -48,6 +48,10 @@ pub(crate) async fn supervise<T>(
         Some(error) => Err(error),
         None => returned.expect("a handler is dropped only for a reason"),
     };
+    // A transaction or a new run ends the job's claim before the attempt returns.
+    if let Some(output) = cx.0.steps.output.get() {
+        Box::pin(output.finish(returned.is_ok())).await;
+    }
     // The store takes the progress of a running job only.
     if returned.as_ref().is_err_and(JobError::is_snooze)
         && let Some(board) = cx.0.extensions.get::<ProgressBoard>()

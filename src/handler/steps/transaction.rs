@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::running::{Running, reach, refusal};
+use super::scope::Scope;
 use super::state::is_under_test;
 use super::store::{StepStore, ask};
 use crate::handler::transaction::PgTransaction;
@@ -158,7 +159,9 @@ impl JobContext {
         };
         let has_statement = &AtomicBool::new(false);
         let transact = async {
-            match work(StepRecorder { running: &running, sql: &sql, has_statement }).await {
+            running.store_output().await?;
+            let recorder = StepRecorder { running: &running, sql: &sql, has_statement };
+            match Scope::of_own_transaction().enter(work(recorder)).await {
                 // The reply to the commit may have been lost.
                 Err(error)
                     if has_statement.load(Ordering::Relaxed)

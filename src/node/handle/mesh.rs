@@ -28,6 +28,7 @@ use meshwork_actors::membership::messages::{
     SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
+use meshwork_actors::output::poller::Poller;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
@@ -154,6 +155,7 @@ pub(crate) struct Instruments {
 
 struct Handles {
     live: Live,
+    poller: Poller,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -256,6 +258,7 @@ impl Mesh {
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
             live: wired.live,
+            poller: Poller::start(&store),
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -369,6 +372,10 @@ impl Mesh {
     #[doc(hidden)]
     pub fn live(&self) -> &Live {
         &self.0.wired.live
+    }
+
+    pub(crate) fn poller(&self) -> &Poller {
+        &self.0.wired.poller
     }
 
     pub(crate) fn enqueuer(&self) -> &Enqueuer {

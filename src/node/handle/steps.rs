@@ -8,6 +8,7 @@ use meshwork_actors::request::signal::{SendSignal, SignalError};
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::{NewJob, StepRecord, StoreError};
 
+use crate::follow::tail::{Events, events};
 use crate::follow::{JobUpdate, updates};
 use crate::node::handle::mesh::Mesh;
 
@@ -116,8 +117,9 @@ impl Mesh {
 
     /// Returns a stream of a job's states and progress, which ends with its outcome or an error.
     ///
-    /// The job may run on any node. The stream reads the store twice per second while you poll it, so it
-    /// skips values that last for less than that.
+    /// The job may run on any node. That node announces each start, end and progress report. Polls of the
+    /// store find what was not announced, so the stream can skip values. To get every one, use
+    /// [`output`](Self::output).
     ///
     /// # Examples
     ///
@@ -143,7 +145,11 @@ impl Mesh {
         &self,
         ticket: &Ticket<J>,
     ) -> BoxStream<'static, Result<JobUpdate<J::Output>, OutcomeError>> {
-        updates(self.store(), ticket.id())
+        updates(self.tail(ticket.id(), None))
+    }
+
+    pub(crate) fn tail(&self, job: JobId, from: Option<u64>) -> Events {
+        events(self.poller().clone(), Some(self.live().clone()), job, from)
     }
 
     /// Returns the last 10 failed attempts of a job and its current or final one, oldest first.

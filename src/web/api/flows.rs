@@ -1,37 +1,21 @@
-//! The routes that send a signal and follow a job.
+//! The route that sends a signal.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use actix_rt::time::timeout;
 use actix_web::http::StatusCode;
-use futures_util::stream::{self, StreamExt};
 use meshwork_actors::jobs::detached::Placer;
 use meshwork_actors::request::enqueue::EnqueueError;
 use meshwork_actors::request::signal::{SignalError, SignalJson};
-use meshwork_protocol::classify;
-use meshwork_protocol::job::JobState;
-use meshwork_protocol::progress::Progress;
 use meshwork_protocol::redaction::Redacted;
 use meshwork_protocol::store::Leases;
-use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::call::{Call, Reply, ok};
 use super::fields::Fields;
-use super::outcome::Outcome;
-use super::response::{Response, ServerEvent};
 use super::{enqueue, new_job};
-use crate::web::connection::Place;
-use crate::web::dashboard::Waiting;
+use crate::web::audit;
 use crate::web::refusal::Refusal;
-use crate::web::{access, audit};
-
-/// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// The id of the event with the outcome, which an `EventSource` sends back when it reconnects.
-const OUTCOME_ID: &str = "outcome";
 
 /// Divides a body into the signal and the job that it may start.
 fn split(body: &[u8]) -> serde_json::Result<(SignalJson, Option<&RawValue>)> {
@@ -77,42 +61,4 @@ pub(super) async fn signal(call: Call) -> Reply {
         Refusal::new(status, error.to_string())
     })?;
     ok(Redacted::public(json!({ "done": format!("the signal was sent to job {job}"), "job": job })))
-}
-
-#[derive(Serialize)]
-struct Update {
-    state: JobState,
-    progress: Option<Progress>,
-}
-
-classify! { Update: public(state), progress => nested() }
-
-pub(super) async fn events(call: Call) -> Reply {
-    let (id, page) = (call.job()?, call.page);
-    // This status stops an `EventSource`, which otherwise reconnects whenever a stream ends.
-    if access::header(&call.request, "last-event-id") == Some(OUTCOME_ID) {
-        return Ok(Response::no_content());
-    }
-    let places = (page.admit_waiter(Waiting::Reader)?, Place::of(&call.request));
-    let closed = page.closed();
-    let job = page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
-    let events = crate::follow::rows(page.source.store(), job.id).map(move |row| match row {
-        Ok(row) if row.recorded.is_some() => {
-            let outcome = page.redact(job.clone().with(row.recorded));
-            ServerEvent::new("outcome", Some(OUTCOME_ID), &outcome)
-        }
-        Ok(row) => {
-            let update = page.redact(Update { state: row.state, progress: row.progress });
-            ServerEvent::new("update", None, &update)
-        }
-        Err(error) => {
-            let failure = Redacted::public(json!({ "error": error.to_string() }));
-            ServerEvent::new("failure", None, &failure)
-        }
-    });
-    let body = stream::unfold((events, places), async |(mut events, places)| {
-        let next = timeout(KEEP_ALIVE, events.next()).await;
-        Some((next.unwrap_or(Some(ServerEvent::comment()))?, (events, places)))
-    });
-    Ok(Response::events(body.take_until(closed)))
 }

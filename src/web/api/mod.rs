@@ -9,6 +9,7 @@ mod changes;
 mod controls;
 mod detail;
 mod enqueue;
+mod events;
 mod fields;
 mod filter;
 mod flows;

@@ -35,7 +35,7 @@ pub(super) struct Outcome {
     result: Option<Arc<str>>,
     error: Option<String>,
     #[serde(skip)]
-    handler: HandlerName,
+    pub(super) handler: HandlerName,
 }
 
 classify! { Outcome:

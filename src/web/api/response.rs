@@ -44,7 +44,7 @@ pub(super) struct ServerEvent(Bytes);
 impl ServerEvent {
     pub(super) fn new(
         name: &'static str,
-        id: Option<&'static str>,
+        id: Option<&str>,
         data: &Redacted<impl Serialize>,
     ) -> Self {
         // A stored result can have line breaks between its values.

@@ -15,8 +15,8 @@ use super::fields::Fields;
 use super::filter::FILTER;
 use super::response::Response;
 use super::{
-    actors, changes, controls, detail, enqueue, flows, outcome, overview, retention, schedules,
-    search,
+    actors, changes, controls, detail, enqueue, events, flows, outcome, overview, retention,
+    schedules, search,
 };
 use crate::web::access::OriginHeader;
 use crate::web::connection::{self, BODY_LIMIT};
@@ -67,7 +67,7 @@ const ROUTES: &[Route] = routes! {
     GET "/jobs/{id}" => detail::read,
     DELETE "/jobs/{id}" => changes::delete,
     GET "/jobs/{id}/outcome" [&["wait_s"]] => outcome::read,
-    GET "/jobs/{id}/events" => flows::events,
+    GET "/jobs/{id}/events" [&["from"]] => events::follow,
     POST "/jobs/{id}/retry" => changes::retry,
     POST "/jobs/{id}/retry-dependants" => changes::retry_dependants,
     POST "/jobs/{id}/rewind" body BODY_BYTES_MAX => changes::rewind,

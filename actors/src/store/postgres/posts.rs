@@ -169,14 +169,15 @@ impl From<Pending<ReadSteps>> for Post {
 }
 
 /// The result of `meshwork.read_flow`.
-type FlowRow = (u32, u32, u32, bool, bool, Vec<StoredStep>, bool, u64, Vec<String>);
+type FlowRow = (u32, u32, u32, bool, bool, Vec<StoredStep>, bool, u64, Vec<String>, bool);
 
 fn changes(row: Option<FlowRow>) -> FlowChanges {
     let Some(row) = row else { return FlowChanges::default() };
     let (run, fresh_run, version, has_compensations, is_cancelled, steps, ..) = row;
-    let (.., is_partial, now_ms, quiet) = row;
+    let (.., is_partial, now_ms, quiet, has_output) = row;
     let steps = records(steps);
-    let flow = StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, steps };
+    let flow =
+        StoredFlow { run, fresh_run, version, has_compensations, is_cancelled, has_output, steps };
     FlowChanges { flow, is_partial, now_ms, quiet: quiet.into_iter().map(Into::into).collect() }
 }
 

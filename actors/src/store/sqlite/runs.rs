@@ -23,7 +23,7 @@ const FLOW: &str = sql!("
         cancelled AND state = " RUNNING ", EXISTS (
             SELECT 1 FROM meshwork_mail INDEXED BY meshwork_mailboxes
             WHERE job = s.seq AND source GLOB 'undo *' AND ready_ms IS NULL
-        )
+        ), has_output IS NOT NULL
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
 /// Makes an unfinished job due, without the traces of its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
@@ -90,6 +90,7 @@ fn read(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<Option<Flow>> {
                 version: row.get(7)?,
                 is_cancelled: row.get(8)?,
                 has_compensations: row.get(9)?,
+                has_output: row.get(10)?,
                 steps: Vec::new(),
             },
         })

@@ -72,6 +72,7 @@ impl Apply<ResumeFlow> for JobTable {
             run: row.run,
             fresh_run: row.fresh_run,
             version: row.version,
+            has_output: !row.output.is_empty(),
             has_compensations: row.mail.registered().next().is_some(),
             is_cancelled: row.is_cancelled && row.state == JobState::Running,
             steps: steps.clone().map(|step| step.record(now)).collect(),

@@ -5,6 +5,7 @@ import { attempts } from "./attempts.js";
 import { resumeQueue } from "./controls.js";
 import { jsonBlock, parseExactly } from "./exact.js";
 import { actorState, mailbox, openWaits } from "./flow.js";
+import { Output } from "./output.js";
 import { Card, facts, jobLink, loaded, statusBadge } from "./parts.js";
 import { Fragment, h, useEffect, useState } from "./preact.js";
 import { REFRESH_MS, useResource } from "./resource.js";
@@ -151,6 +152,7 @@ export function JobView({ id, listUrl }) {
         h("div", { class: "stack" },
           h(Card, { id: "arguments", title: "Arguments", tools: job.redacted && h("span", { class: "badge muted" }, "redacted") }, jsonBlock(job.exact.arguments)),
           job.status === "succeeded" && h(Card, { id: "result", title: "Result" }, jsonBlock(job.exact.result)),
+          h(Output, { key: job.id, id: job.id, finishedMs: job.finished_ms }),
           attempts(job),
           h(Card, { id: "timeline", title: "Timeline" }, h("ol", null, job.timeline.map(eventLine))),
           steps(job),

@@ -241,13 +241,16 @@ BEGIN
     ));
 END $$;
 
--- Deletes a mailbox with its job, and hands the job's attached children over to its parent.
+-- Deletes a mailbox and the output with their job, and hands the job's attached children over to its parent.
 CREATE OR REPLACE FUNCTION meshwork.forget_mail() RETURNS trigger LANGUAGE plpgsql
 {INDEX_PLANS} {LOOKUP_JOINS} AS $$
 DECLARE
     entry meshwork.mail;
     entries tid[];
 BEGIN
+    IF OLD.has_output THEN
+        DELETE FROM meshwork.output o WHERE o.job = OLD.id;
+    END IF;
     -- The lock keeps the parent from being deleted or continued without seeing the children that it adopts.
     SELECT * INTO entry FROM meshwork.mail m WHERE m.child = OLD.id ORDER BY m.seq DESC LIMIT 1 FOR UPDATE;
     IF FOUND AND entry.ready_ms IS NULL AND OLD.state IN ({FINISHED}) THEN

@@ -9,7 +9,8 @@ BEGIN
         SELECT json_build_array(
             coalesce(s.run, 1), coalesce(s.fresh_run, 1), coalesce(s.version, 0), s.awaited AND meshwork.has_compensations(flow, true),
             s.cancelled AND s.state = {CLAIMED}, meshwork.read_steps(me, flow, NULL, k.token), k.token > 0, me.steady_ms,
-            ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet)
+            ARRAY(SELECT w.name FROM meshwork.steps w WHERE s.has_quiet_waits AND w.job = flow AND w.token >= k.token AND w.is_quiet),
+            s.has_output IS TRUE
         ) FROM meshwork.job_states s,
             LATERAL (SELECT CASE WHEN coalesce(s.run, 1) = known_run AND since >= me.token_floor THEN since ELSE 0 END AS token) k
         WHERE s.id = flow

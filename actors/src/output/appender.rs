@@ -1,0 +1,207 @@
+//! Stores the output of all attempts of a node, in one request at a time, and then announces it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use actix::Recipient;
+use actix_rt::time::{Instant, sleep, timeout};
+use meshwork_protocol::job::Claim;
+use meshwork_protocol::output::limits::{RETRY_AFTER, WRITE_BYTES, WRITE_EVERY};
+use meshwork_protocol::output::writer::Writer;
+use meshwork_protocol::store::StoreError;
+use meshwork_protocol::store::output::{AppendOutput, Appended};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use super::news::News;
+use crate::live::handle::Live;
+use crate::store::messages::{AskStore, Call};
+
+/// The handle to a node's writing task, which ends with the last handle.
+#[derive(Clone)]
+pub struct Appender {
+    /// An attempt is in the queue at most once.
+    queue: mpsc::UnboundedSender<Queued>,
+    hurry: Arc<Notify>,
+}
+
+impl Appender {
+    /// Returns the handle, and the task to spawn.
+    pub fn new(
+        store: Recipient<Call<AppendOutput>>,
+        live: Live,
+    ) -> (Self, impl Future<Output = ()> + Send) {
+        let ((queue, queued), hurry) = (mpsc::unbounded_channel(), Arc::<Notify>::default());
+        (Self { queue, hurry: hurry.clone() }, write(store, live, queued, hurry))
+    }
+
+    /// Begins the output of an attempt.
+    pub fn open(&self, claim: Claim, writer: Writer) -> Arc<AttemptOutput> {
+        let state =
+            Mutex::new(State { writer, is_queued: false, waiters: Vec::new(), failure: None });
+        Arc::new(AttemptOutput { claim, appender: self.clone(), state })
+    }
+}
+
+/// The output of one attempt.
+pub struct AttemptOutput {
+    claim: Claim,
+    appender: Appender,
+    state: Mutex<State>,
+}
+
+struct State {
+    writer: Writer,
+    is_queued: bool,
+    /// Each sender is dropped once the output is stored up to its offset, or has failed.
+    waiters: Vec<(u64, oneshot::Sender<()>)>,
+    failure: Option<String>,
+}
+
+impl AttemptOutput {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls the writer, and queues the entries that this adds.
+    pub fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Writer) -> T) -> T {
+        let mut state = self.state();
+        let returned = change(&mut state.writer);
+        if !state.writer.unstored().is_empty() && !std::mem::replace(&mut state.is_queued, true) {
+            drop(state);
+            drop(self.appender.queue.send(Queued(Some(self.clone()))));
+        }
+        returned
+    }
+
+    /// Requests a write at once, if one is needed. Call [`check`](Self::check) when the channel has closed.
+    pub fn request_flush(&self) -> Option<oneshot::Receiver<()>> {
+        let mut state = self.state();
+        let unstored = state.writer.unstored();
+        if unstored.is_empty() || state.failure.is_some() {
+            return None;
+        }
+        let (sender, flushed) = oneshot::channel();
+        state.waiters.push((unstored.end, sender));
+        self.appender.hurry.notify_one();
+        Some(flushed)
+    }
+
+    /// Checks that the output can still be stored.
+    ///
+    /// # Errors
+    /// Fails once the attempt has lost its job or its store.
+    pub fn check(&self) -> Result<(), String> {
+        self.state().failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until all entries so far are stored.
+    ///
+    /// # Errors
+    /// Returns the error of [`check`](Self::check).
+    pub async fn flush(&self) -> Result<(), String> {
+        if let Some(flushed) = self.request_flush() {
+            _ = flushed.await;
+        }
+        self.check()
+    }
+
+    /// Stores the rest after the handler has ended. If that fails, the attempt's end cannot be stored either.
+    pub async fn finish(self: &Arc<Self>, has_succeeded: bool) {
+        if has_succeeded {
+            self.change(Writer::succeed);
+        }
+        _ = self.flush().await;
+    }
+
+    fn fail(&self, reason: &str) {
+        let mut state = self.state();
+        state.failure.get_or_insert_with(|| format!("failed to store the job's output: {reason}"));
+        state.waiters.clear();
+    }
+
+    /// Notes that a chunk is stored. Returns `true` if the attempt stays in the queue.
+    fn confirm(&self, next: u64) -> bool {
+        let state = &mut *self.state();
+        state.writer.confirm(next);
+        state.waiters.retain(|(offset, _)| *offset > next);
+        if !state.waiters.is_empty() {
+            self.appender.hurry.notify_one();
+        }
+        state.is_queued = !state.writer.unstored().is_empty();
+        state.is_queued
+    }
+}
+
+/// An attempt with unstored entries. Dropping it fails them, so that no handler outwaits the task.
+struct Queued(Option<Arc<AttemptOutput>>);
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        if let Some(output) = &self.0 {
+            output.fail("the node has stopped");
+        }
+    }
+}
+
+async fn write(
+    store: Recipient<Call<AppendOutput>>,
+    live: Live,
+    mut queued: mpsc::UnboundedReceiver<Queued>,
+    hurry: Arc<Notify>,
+) {
+    let mut due = VecDeque::new();
+    loop {
+        if due.is_empty() {
+            let Some(first) = queued.recv().await else { return };
+            due.push_back(first);
+        }
+        due.extend(std::iter::from_fn(|| queued.try_recv().ok()));
+        let (began, request) = (Instant::now(), next_request(&due));
+        let is_full = request.chunks.len() < due.len();
+        match store.call(request.clone()).await {
+            Ok(answers) => settle(&mut due, request, answers, &live),
+            Err(StoreError::Stopped | StoreError::Gone(_)) => return,
+            Err(error) => {
+                tracing::debug!(%error, "failed to store job output; will retry");
+                sleep(RETRY_AFTER).await;
+            }
+        }
+        if !is_full {
+            _ = timeout(WRITE_EVERY.saturating_sub(began.elapsed()), hurry.notified()).await;
+        }
+    }
+}
+
+/// Returns one chunk for each of the first attempts.
+fn next_request(due: &VecDeque<Queued>) -> AppendOutput {
+    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    for output in due.iter().flat_map(|it| &it.0) {
+        let chunk = output.state().writer.chunk().expect("a queued attempt has unstored entries");
+        bytes += chunk.body.len();
+        chunks.push((output.claim, chunk));
+        if bytes >= WRITE_BYTES {
+            break;
+        }
+    }
+    AppendOutput { chunks }
+}
+
+fn settle(due: &mut VecDeque<Queued>, request: AppendOutput, answers: Vec<Appended>, live: &Live) {
+    for ((claim, chunk), answer) in request.chunks.into_iter().zip(answers) {
+        let Some(output) = due.pop_front().and_then(|mut it| it.0.take()) else { return };
+        let stays = match answer {
+            Appended::Stored => {
+                News::Chunk(&chunk.body).announce(live, claim.job);
+                output.confirm(chunk.next)
+            }
+            Appended::NotOwner => {
+                output.fail("this attempt no longer owns the job");
+                false
+            }
+            Appended::Locked => true,
+        };
+        if stays {
+            due.push_back(Queued(Some(output)));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The announcements about a job. They only save time: a follower that misses one reads the store.
+
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::live::subject::Subject;
+
+use crate::live::handle::Live;
+
+/// An announcement to the followers of a job.
+#[derive(Clone, Copy, Debug)]
+pub enum News<'a> {
+    /// The chunk with this body is stored.
+    Chunk(&'a str),
+    /// The handler has reported this progress.
+    Progress(&'a str),
+    /// The job's row has changed.
+    Changed,
+}
+
+impl<'a> News<'a> {
+    /// Sends this to the job's followers, if there are any.
+    pub fn announce(self, live: &Live, job: JobId) {
+        if live.is_idle() {
+            return;
+        }
+        let parts = match self {
+            Self::Chunk(body) => ["c", body],
+            Self::Progress(text) => ["p", text],
+            Self::Changed => ["r", ""],
+        };
+        live.announce(&Subject::output(job), || parts.concat().into_bytes());
+    }
+
+    /// Decodes an announcement. One of an unknown kind makes the follower read the store.
+    pub fn decode(bytes: &'a [u8]) -> Self {
+        match str::from_utf8(bytes).ok().and_then(|text| text.split_at_checked(1)) {
+            Some(("c", body)) => Self::Chunk(body),
+            Some(("p", text)) => Self::Progress(text),
+            _ => Self::Changed,
+        }
+    }
+}

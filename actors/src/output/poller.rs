@@ -1,0 +1,164 @@
+//! Reads the store for all followers of a process, in one request at a time.
+//!
+//! Followers of the same job share each read. The task is idle while there are none.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use actix_rt::time::{Instant, sleep_until};
+use meshwork_protocol::id::JobId;
+use meshwork_protocol::output::limits::{POLL_PAUSES, POLLED_JOBS_MAX};
+use meshwork_protocol::store::output::{Chunk, ReadOutput, ReadOutputEnds, Wanted};
+use meshwork_protocol::store::{JobRow, Lookup, StoreError, StoreResult};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::store::messages::StoreHandle;
+
+/// What a poll has found.
+#[derive(Debug, Default)]
+pub struct Polled {
+    /// `None` if the store has no such job.
+    pub row: Option<JobRow>,
+    /// The end of the output. It is read after the row, so it covers all items before an outcome.
+    pub end: u64,
+}
+
+/// The results of the polls of one job.
+pub type Polls = watch::Receiver<Arc<Polled>>;
+
+enum Command {
+    Watch(JobId, oneshot::Sender<Polls>),
+    Refresh(JobId, oneshot::Sender<()>),
+    Read(ReadOutput, oneshot::Sender<StoreResult<Vec<Chunk>>>),
+}
+
+/// The handle to the reading task, which ends with the last handle or with the store.
+///
+/// A follower awaits the answer to each command, so the queue has one per follower at most. A bounded
+/// channel would let followers that are not polled keep the places of the others.
+#[derive(Clone)]
+pub struct Poller(mpsc::UnboundedSender<Command>);
+
+impl Poller {
+    /// Spawns the task on the current arbiter.
+    pub fn start(store: &StoreHandle) -> Self {
+        let (sender, commands) = mpsc::unbounded_channel();
+        let task = Task { store: store.clone(), jobs: BTreeMap::new(), turns: VecDeque::new() };
+        actix_rt::spawn(task.run(commands));
+        Self(sender)
+    }
+
+    /// Polls a job at once, and then for as long as the receiver exists. Only its changes are meaningful.
+    ///
+    /// # Errors
+    /// Fails if the store has stopped.
+    pub async fn watch(&self, job: JobId) -> StoreResult<Polls> {
+        self.ask(|caller| Command::Watch(job, caller)).await
+    }
+
+    /// Polls a watched job at once.
+    pub async fn refresh(&self, job: JobId) {
+        _ = self.ask(|caller| Command::Refresh(job, caller)).await;
+    }
+
+    /// Reads a page of a job's output.
+    ///
+    /// # Errors
+    /// Returns the store's error.
+    pub async fn read(&self, job: JobId, from: u64) -> StoreResult<Vec<Chunk>> {
+        self.ask(|caller| Command::Read(ReadOutput { job, wanted: Wanted::All(from) }, caller))
+            .await?
+    }
+
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> StoreResult<T> {
+        let (caller, answer) = oneshot::channel();
+        drop(self.0.send(command(caller)));
+        answer.await.map_err(|_| StoreError::Stopped)
+    }
+}
+
+struct Task {
+    store: StoreHandle,
+    jobs: BTreeMap<JobId, watch::Sender<Arc<Polled>>>,
+    /// The same jobs, in the order of their next polls.
+    turns: VecDeque<JobId>,
+}
+
+impl Task {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+        let (mut pause, mut polled_at) = (POLL_PAUSES.0, Instant::now());
+        loop {
+            let mut batch = Vec::new();
+            let jobs = tokio::select! {
+                count = commands.recv_many(&mut batch, POLLED_JOBS_MAX) => {
+                    if count == 0 {
+                        return;
+                    }
+                    // A follower that is new or behind may get no announcements.
+                    if batch.iter().any(|it| !matches!(it, Command::Refresh(..))) {
+                        pause = POLL_PAUSES.0;
+                    }
+                    self.serve(batch).await
+                }
+                () = sleep_until(polled_at + pause), if !self.jobs.is_empty() => {
+                    (pause, polled_at) = ((2 * pause).min(POLL_PAUSES.1), Instant::now());
+                    self.next_turn()
+                }
+            };
+            if !jobs.is_empty()
+                && matches!(self.poll(jobs).await, Err(StoreError::Stopped | StoreError::Gone(_)))
+            {
+                return;
+            }
+        }
+    }
+
+    /// Answers commands, and returns the jobs to poll now.
+    async fn serve(&mut self, batch: Vec<Command>) -> Vec<JobId> {
+        let (mut jobs, mut reads) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        for command in batch {
+            match command {
+                Command::Watch(job, caller) => {
+                    let polls = self.jobs.entry(job).or_insert_with(|| {
+                        self.turns.push_back(job);
+                        watch::Sender::default()
+                    });
+                    _ = caller.send(polls.subscribe());
+                    jobs.insert(job);
+                }
+                Command::Refresh(job, caller) => {
+                    _ = caller.send(());
+                    jobs.insert(job);
+                }
+                Command::Read(request, caller) => reads.entry(request).or_default().push(caller),
+            }
+        }
+        for (request, callers) in reads {
+            let page = self.store.call(request).await;
+            for caller in callers {
+                _ = caller.send(page.clone());
+            }
+        }
+        Vec::from_iter(jobs)
+    }
+
+    fn next_turn(&mut self) -> Vec<JobId> {
+        self.jobs.retain(|_, polls| !polls.is_closed());
+        self.turns.retain(|job| self.jobs.contains_key(job));
+        let jobs: Vec<_> = self.turns.iter().take(POLLED_JOBS_MAX).copied().collect();
+        self.turns.rotate_left(jobs.len());
+        jobs
+    }
+
+    async fn poll(&self, jobs: Vec<JobId>) -> StoreResult<()> {
+        let mut rows = self.store.call(Lookup { jobs: jobs.clone() }).await?.into_iter().peekable();
+        let ends = self.store.call(ReadOutputEnds { jobs: jobs.clone() }).await?;
+        for (job, end) in jobs.into_iter().zip(ends) {
+            let row = rows.next_if(|row| row.id == job);
+            if let Some(polls) = self.jobs.get(&job) {
+                polls.send_replace(Arc::new(Polled { row, end }));
+            }
+        }
+        Ok(())
+    }
+}

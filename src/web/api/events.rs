@@ -1,0 +1,98 @@
+//! The route that follows a job: its state, its progress, its output and its outcome.
+
+use std::time::Duration;
+
+use actix_rt::time::timeout;
+use futures_util::stream::{self, StreamExt};
+use meshwork_actors::output::poller::Poller;
+use meshwork_protocol::classify;
+use meshwork_protocol::id::HandlerName;
+use meshwork_protocol::job::JobState;
+use meshwork_protocol::output::entry::{Entry, RawItem};
+use meshwork_protocol::progress::Progress;
+use meshwork_protocol::redaction::Redacted;
+use serde::Serialize;
+use serde_json::json;
+
+use super::call::{Call, Reply};
+use super::outcome::Outcome;
+use super::response::{Response, ServerEvent};
+use crate::follow::tail::{self, Event};
+use crate::web::access;
+use crate::web::connection::Place;
+use crate::web::dashboard::{Shared, Waiting};
+
+/// A comment at this interval keeps proxies from closing a stream, and detects a client that has left.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The id of the event with the outcome, which an `EventSource` sends back when it reconnects.
+const OUTCOME_ID: &str = "outcome";
+
+#[derive(Serialize)]
+struct Update {
+    state: JobState,
+    progress: Option<Progress>,
+}
+
+classify! { Update: public(state), progress => nested() }
+
+struct Emitted {
+    handler: HandlerName,
+    item: RawItem,
+}
+
+classify! { Emitted: public(handler), item => item(handler.as_str()) }
+
+pub(super) async fn follow(call: Call) -> Reply {
+    let (id, from) = (call.job()?, call.query.number("from", 0..=u64::MAX)?);
+    let last = access::header(&call.request, "last-event-id");
+    // This status stops an `EventSource`, which otherwise reconnects whenever a stream ends.
+    if last == Some(OUTCOME_ID) {
+        return Ok(Response::no_content());
+    }
+    // An `EventSource` reconnects with its first URL, so the header wins.
+    let from = last.and_then(|id| id.parse::<u64>().ok()?.checked_add(1)).or(from).unwrap_or(0);
+    let page = call.page;
+    let places = (page.admit_waiter(Waiting::Reader)?, Place::of(&call.request));
+    let closed = page.closed();
+    let job = page.look_up(async move |admin| Outcome::read(admin, id).await).await?;
+    let events = match page.source.node() {
+        Some(node) => node.tail(job.id, Some(from)),
+        None => tail::events(Poller::start(page.source.store()), None, job.id, Some(from)),
+    };
+    let events = events.map(move |event| match event {
+        Ok(event) => render(&page, &job, event),
+        Err(error) => {
+            let failure = Redacted::public(json!({ "error": error.to_string() }));
+            ServerEvent::new("failure", None, &failure)
+        }
+    });
+    let body = stream::unfold((events, places), async |(mut events, places)| {
+        let next = timeout(KEEP_ALIVE, events.next()).await;
+        Some((next.unwrap_or(Some(ServerEvent::comment()))?, (events, places)))
+    });
+    Ok(Response::events(body.take_until(closed)))
+}
+
+fn render(page: &Shared, job: &Outcome, event: Event) -> ServerEvent {
+    match event {
+        Event::Row(row) if row.recorded.is_some() => {
+            let outcome = page.redact(job.clone().with(row.recorded));
+            ServerEvent::new("outcome", Some(OUTCOME_ID), &outcome)
+        }
+        Event::Row(row) => {
+            let update = page.redact(Update { state: row.state, progress: row.progress });
+            ServerEvent::new("update", None, &update)
+        }
+        Event::Entry(Entry::Item(item)) => {
+            let id = item.offset.to_string();
+            let emitted = page.redact(Emitted { handler: job.handler.clone(), item });
+            ServerEvent::new("item", Some(&id), &emitted.view(|it| &it.item))
+        }
+        Event::Entry(Entry::Reset(reset)) => {
+            ServerEvent::new("reset", Some(&reset.offset.to_string()), &Redacted::public(reset))
+        }
+        Event::Missed(count) => {
+            ServerEvent::new("missed", None, &Redacted::public(json!({ "count": count })))
+        }
+    }
+}
