@@ -149,6 +149,8 @@ mod job_pages {
     struct Flows;
     #[doc = include_str!("../docs/jobs/long-flows.md")]
     struct LongFlows;
+    #[doc = include_str!("../docs/jobs/output.md")]
+    struct Output;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/client.md")]
     struct Client;

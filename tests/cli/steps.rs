@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork_test_support::cli::jobs::{lines, tell};
+use meshwork_test_support::cli::jobs::{lines, run, tell};
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Running, ask};
 use serde_json::{Value, json};
@@ -45,4 +45,33 @@ async fn a_jobs_record_lists_its_steps() {
     let (_, body) = ask(node.address, &format!("GET /api/jobs/{job}"), &[]).await;
     let served: Value = serde_json::from_str(&body).expect("a record");
     assert_eq!(served["steps"][0], *charge);
+}
+
+#[actix::test]
+async fn follow_prints_the_output_and_exits_by_the_outcome() {
+    let temp = tempfile::tempdir().expect("a folder");
+    let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
+    let node = node.job(async |Order, cx: JobContext| {
+        cx.step("pack", cx.emit("a\nb")).await?;
+        if cx.key().is_some() { Err(JobError::permanent("lost")) } else { Ok(()) }
+    });
+    let mesh = node.start().await.expect("a node");
+    let order = || Enqueue::new(&Order);
+    for (job, end, code) in
+        [(order(), "succeeded: null", 0), (order().key("k"), "did not succeed: lost", 1)]
+    {
+        let ticket = mesh.enqueue(job).await.expect("a job");
+        _ = mesh.outcome(&ticket).await;
+        let id = ticket.id().to_string();
+        let (text, _, status) = run(temp.path(), &["jobs", &id, "--follow"]);
+        assert_eq!(
+            (text.lines().collect::<Vec<_>>(), status),
+            (vec![r#"0 pack: "a\nb""#, end], Some(code))
+        );
+        let item = json!({"offset": 0, "run": 1, "attempt": 1, "step": "pack", "value": "a\nb"});
+        assert_eq!(
+            lines(&run(temp.path(), &["jobs", &id, "--follow", "--json"]).0)[0]["item"],
+            item
+        );
+    }
 }

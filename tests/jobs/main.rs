@@ -21,6 +21,7 @@ mod limits;
 mod linear;
 mod live;
 mod node;
+mod output;
 #[cfg(target_os = "linux")]
 mod passes;
 mod periodic;

@@ -70,6 +70,8 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
     store.close().await;
     let revert = "
         ALTER TABLE job_states DROP run; ALTER TABLE job_states DROP fresh_run; ALTER TABLE job_states DROP version;
+        DROP TRIGGER meshwork_prune_steps; DROP TABLE meshwork_output; ALTER TABLE job_states DROP has_output;
+        CREATE TRIGGER meshwork_prune_steps AFTER DELETE ON job_states BEGIN SELECT 1; END;
         ALTER TABLE job_states DROP undone; ALTER TABLE meshwork_steps DROP received; ALTER TABLE meshwork_mail DROP kept_by;
         DROP INDEX meshwork_open_waits; DROP INDEX meshwork_signal_ids; DROP INDEX meshwork_unread_signals;
         DROP INDEX meshwork_quiet_waits; DROP INDEX meshwork_changed_steps; ALTER TABLE meshwork_steps DROP is_quiet;

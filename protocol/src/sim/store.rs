@@ -385,6 +385,13 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
         Call::ReadFlow(serial, nth, request) => {
             Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Flow)))
         }
+        Call::ReadOutput(serial, nth, request) => {
+            Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Chunks)))
+        }
+        Call::AppendOutput(serial, nth, request) => Message::Handler(
+            *serial,
+            ToHandler::Saved(*nth, store.ask(request).map(Reply::Appended)),
+        ),
         Call::ReadEvents(serial, nth, request) => {
             Message::Handler(*serial, ToHandler::Saved(*nth, store.ask(request).map(Reply::Events)))
         }

@@ -29,12 +29,12 @@ impl Chunk {
     }
 }
 
-/// Appends one chunk each to the output of running jobs. A repeated chunk changes nothing.
+/// Appends chunks to the output of running jobs. A repeated chunk changes nothing.
 ///
 /// Later claims of such a job have `has_steps`, and its flow has `has_output`.
 #[derive(Clone, Debug)]
 pub struct AppendOutput {
-    /// The chunks, each under a different claim.
+    /// Each chunk with the claim of its attempt.
     pub chunks: Vec<(Claim, Chunk)>,
 }
 

@@ -9,6 +9,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
+use meshwork::live::OutputUpdate;
 use meshwork::prelude::*;
 use meshwork::{JobRow, JobState, MeshBuilder, PgTransaction, Recorded};
 use nix::sys::signal::{Signal, raise};
@@ -73,7 +75,9 @@ async fn staged(job: Staged, cx: JobContext, stage: Data<Stage>) -> Result<(), J
         let effect = format!("{id} {step} {token}");
         let work = async || {
             note("ran", step, token)?;
+            cx.emit(&token).await?;
             reach(&format!("in {step}")).await;
+            cx.emit(&token).await?;
             Ok::<_, JobError>(token)
         };
         let result = match (step, &stage.postgres) {
@@ -102,12 +106,27 @@ async fn staged(job: Staged, cx: JobContext, stage: Data<Stage>) -> Result<(), J
             _ => cx.step(step, work()).await?,
         };
         note("passed", step, result)?;
+        cx.emit(&result).await?;
         reach(&format!("after {step}")).await;
         if step == "plain" {
             cx.sleep("nap", PAUSE).await?;
         }
     }
     Ok(())
+}
+
+/// Returns the items of a finished job that were not replaced: two from each step, and one after it.
+async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
+    let (mut output, mut items) =
+        (front.output::<u64, _>(&Ticket::<Staged>::of(row.id), 0), Vec::new());
+    while let Some(update) = output.try_next().await.unwrap() {
+        match update {
+            OutputUpdate::Item(item) => items.push(item),
+            OutputUpdate::Reset(reset) => items.retain(|item| !reset.replaces(item)),
+            other => assert_eq!(other, OutputUpdate::Finished(Outcome::Succeeded(()))),
+        }
+    }
+    items.into_iter().map(|item| item.value).collect()
 }
 
 /// Checks the finished jobs against the ledger and the effects. Returns the number of runs of steps
@@ -120,6 +139,9 @@ pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) ->
         let names: Vec<&str> = steps.iter().map(|step| &*step.name).collect();
         if row.state == JobState::Succeeded {
             assert_eq!(names, ["plain", "nap", "ours", "own"], "{row:?}");
+            let results = steps.iter().filter_map(|step| step.result.as_ref()?.parse().ok());
+            let expected: Vec<u64> = results.flat_map(|token: u64| [token; 3]).collect();
+            assert_eq!(emitted(front, row).await, expected, "the output of {row:?}");
         } else {
             let is_explained = matches!(
                 &row.recorded,

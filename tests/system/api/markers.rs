@@ -21,7 +21,8 @@ const MARK: &str = "zqxmark";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The places of the markers that are not in [`FAULTS`].
-const PLACES: [&str; 16] = [
+const PLACES: [&str; 17] = [
+    "output",
     "arguments",
     "metadata",
     "schedule",
@@ -157,6 +158,7 @@ async fn parent(_: Parent, cx: JobContext) -> Result<(), JobError> {
 
 async fn order(_: Order, cx: JobContext) -> Result<(), JobError> {
     _ = cx.step("try", async { Err::<(), _>(JobError::permanent(stderr("handled"))) }).await;
+    cx.emit(&secret("output")).await?;
     cx.compensate("refund", Enqueue::new(&Echo(secret("undo")))).await?;
     cx.receive::<Deposit>("pay", HOUR).await?;
     Err(JobError::permanent("sold out"))

@@ -2,11 +2,12 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use meshwork::{JobContext, Mesh};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
 use super::client::text;
-use super::shop::Shop;
+use super::shop::{Echo, Shop};
 
 #[actix::test]
 async fn readers_and_producers_have_separate_limits() {
@@ -47,5 +48,29 @@ async fn a_client_that_reconnects_after_the_outcome_is_stopped() {
             assert_eq!(again.status, status);
             assert_eq!(text(&again.body).contains("event: outcome"), status == 200);
         }
+    }
+}
+
+#[actix::test]
+async fn a_client_that_reconnects_gets_the_rest_of_the_output() {
+    let node = Mesh::builder("a").status_socket(None).job(async |Echo(value), cx: JobContext| {
+        for _ in 0..3 {
+            cx.emit(&value).await?;
+        }
+        Ok(value)
+    });
+    let shop = Shop::serve(node.start().await.unwrap(), |access| access);
+    let job = shop.api.run(json!({ "handler": "echo", "arguments": "\n\nid: 9" })).await;
+    for (from, last, expected) in [
+        (0, "none", "0 1 2 outcome"),
+        (2, "none", "2 outcome"),
+        (2, "0", "1 2 outcome"),
+        (0, "7", "outcome"),
+    ] {
+        let request = format!("GET /api/v1/jobs/{}/events?from={from}", text(&job["id"]));
+        let response = shop.api.with(&format!("Last-Event-ID: {last}")).released(&request).await;
+        let events = text(&response.body);
+        let ids: Vec<_> = events.lines().filter_map(|it| it.strip_prefix("id: ")).collect();
+        assert_eq!(ids.join(" "), expected, "{events}");
     }
 }

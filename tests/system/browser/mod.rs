@@ -8,6 +8,7 @@ mod incidents;
 mod jobs;
 mod keyboard;
 mod loading;
+mod output;
 mod page;
 mod shop;
 mod tab;

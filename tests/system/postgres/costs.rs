@@ -289,6 +289,7 @@ async fn do_everything(t: &Subject, first: u64) {
     assert_eq!(start(store, &a, vec![claim(n1, 1), claim(n2, 1)]).await, [true, true]);
     let progress = vec![(claim(n1, 1), Progress::new(1, 2, ""))];
     assert_eq!(ask(store, NoteProgress { progress }).await, Ok(1));
+    append_output(store, claim(n1, 1), 1, 1).await;
     let save = SaveStep::new(claim(n1, 1), "s", StepValue::SleepMs(1));
     assert_eq!(ask(store, save).await, Ok(Saved::Stored));
     assert_eq!(ask(store, ReadSteps::all(id(n1))).await.unwrap().len(), 1);

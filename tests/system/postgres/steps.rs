@@ -9,6 +9,7 @@ use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::store::postgres::step_parameter;
 use meshwork_protocol::id::Owner;
 use meshwork_protocol::job::Claim;
+use meshwork_protocol::store::output::Appended;
 use meshwork_protocol::store::{NewJob, ReadSteps, Retire, SaveStep, Saved, StepValue};
 use meshwork_test_support::postgres::proxy::{Loss, Proxy};
 use meshwork_test_support::stores::*;
@@ -44,6 +45,23 @@ async fn a_step_whose_reply_is_lost_is_stored_once() {
     }
     let steps = ask(&store, ReadSteps::all(id(1))).await.unwrap();
     assert_eq!(steps.iter().map(|step| &*step.name).collect::<Vec<_>>(), ["request", "reply"]);
+}
+
+#[actix::test]
+async fn output_survives_lost_replies_and_waits_for_no_lock() {
+    let (proxy, name) = (Proxy::start(SERVER.port()).await, database(&SERVER));
+    let store = open(&proxy.url(&name)).await;
+    running(&store).await;
+    for (next, loss) in [(1, Loss::Request), (2, Loss::Reply)] {
+        proxy.lose("u0000", loss);
+        assert_eq!(append_output(&store, claim(1, 1), next, next).await, Appended::Stored);
+    }
+    let (other, connection) = tokio_postgres::connect(&SERVER.tcp_url(&name), NoTls).await.unwrap();
+    actix_rt::spawn(connection);
+    other.batch_execute("BEGIN; SELECT FROM meshwork.job_states FOR UPDATE").await.unwrap();
+    assert_eq!(append_output(&store, claim(1, 1), 3, 3).await, Appended::Locked);
+    assert_eq!(append_output(&store, claim(1, 2), 3, 3).await, Appended::NotOwner);
+    assert_eq!(SERVER.ask(&name, "SELECT count(*) FROM meshwork.output"), "2");
 }
 
 /// Begins a transaction with an effect and a step. Returns the server's error for the step.

@@ -29,6 +29,7 @@ mod queues;
 mod replays;
 mod serial;
 mod silence;
+mod step_output;
 mod ticks;
 mod timers;
 mod tokens_grow;
@@ -64,6 +65,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
         Box::<replays::Replays>::default(),
         Box::<serial::SerialJobs>::default(),
         Box::<silence::Silence>::default(),
+        Box::new(step_output::StepOutput),
         Box::new(ticks::TicksOnce),
         Box::<timers::TimersInOrder>::default(),
         Box::new(tokens_grow::TokensGrow),

@@ -1,6 +1,7 @@
 //! The simulated handler of a flow, which runs a script by the real [rules](crate::flow).
 
 mod attempt;
+mod emit;
 mod script;
 mod steps;
 mod supervisor;

@@ -19,6 +19,7 @@ use crate::membership::MembershipEvent;
 use crate::schedule;
 use crate::store::actors::CloseTurn;
 use crate::store::affinity::{Claimed, Route};
+use crate::store::output::{AppendOutput, Appended, Chunk, ReadOutput};
 use crate::store::resume::{Events, ReadEvents};
 use crate::store::runs::{Continue, Continued, ReadFlow, StoredFlow};
 use crate::store::{
@@ -156,6 +157,10 @@ pub enum Reply {
     Saved(Saved),
     /// To the end of its run.
     Continued(Continued),
+    /// To the read of its output.
+    Chunks(Vec<Chunk>),
+    /// To a chunk of its output.
+    Appended(Vec<Appended>),
 }
 
 /// A step that a flow has begun, and not only replayed.
@@ -234,6 +239,10 @@ pub enum Call {
     ReadEvents(Serial, usize, ReadEvents),
     /// By a flow, as its request with this number.
     Continue(Serial, usize, Continue),
+    /// By a flow, as its request with this number.
+    ReadOutput(Serial, usize, ReadOutput),
+    /// By a flow, as its request with this number.
+    AppendOutput(Serial, usize, AppendOutput),
     /// By nobody who awaits the answer.
     Release(Release),
     /// By the deque.
@@ -286,6 +295,8 @@ impl Call {
             | Self::ReadFlow(..)
             | Self::ReadEvents(..)
             | Self::Continue(..)
+            | Self::ReadOutput(..)
+            | Self::AppendOutput(..)
             | Self::Step(..) => Part::Executor,
             Self::Release(_) => Part::Outside,
             Self::Renew(..)

@@ -40,6 +40,8 @@ enum Step {
     Signal(mailbox::PostSignal),
     Continue(runs::Continue),
     Rewind(runs::Rewind),
+    /// Appends this many entries to the job's output. With 0, it repeats the last chunk.
+    Append(Claim, u64),
     /// Each running job with a serial key commits a turn with up to this many followers.
     Turns(usize),
     /// The node opens and closes the turns of some actors.
@@ -247,6 +249,7 @@ fn family_step() -> impl Strategy<Value = Step> {
             let to = mailbox::Receiver::Holder { handler: job.handler.clone(), tenant: job.tenant.clone(), unique: "k".into() };
             Step::Signal(mailbox::PostSignal { to, start: starts.then(|| unclaimed(job, "a")), ..signal(0, "a", n) })
         }),
+        2 => (few(), 0_u64..4).prop_map(|(n, entries)| Step::Append(claim(n, 1), entries)),
         1 => (few(), run()).prop_map(|(n, run)| {
             Step::Continue(runs::Continue { claim: claim(n, 1), run, arguments: run.to_string().into() })
         }),
@@ -566,6 +569,9 @@ fn aim(step: Step, how: Aim, newest: &Newest) -> Step {
             let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
             Step::Save(SaveStep { claim, ..m })
         }
+        Step::Append(held, entries) => {
+            Step::Append(newest.get(&held.job).map_or(held, |it| it.0), entries)
+        }
         Step::Continue(m) => {
             let claim = newest.get(&m.claim.job).map_or(m.claim, |(claim, _)| *claim);
             Step::Continue(runs::Continue { claim, ..m })
@@ -647,6 +653,15 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
             let steps = both!(ReadSteps::all(job)).unwrap_or_default();
             let steps = steps.into_iter().rev().map(|it| it.name).collect();
             gives_nothing!(resume::ReadEvents { job, sources: Vec::from_iter(sources), steps })
+        }
+        Step::Append(held, entries) => {
+            let job = held.job;
+            let next =
+                (both!(output::ReadOutputEnds { jobs: vec![job] }).unwrap()[0] + entries).max(1);
+            let _stored = both!(output::AppendOutput {
+                chunks: vec![(held, output_chunk(next, next << 23))]
+            });
+            changes_flow!(job, output::ReadOutput { job, wanted: output::Wanted::All(0) })
         }
         Step::Continue(m) => changes_flow!(m.claim.job, m),
         Step::Rewind(m) => changes_flow!(m.job, m),

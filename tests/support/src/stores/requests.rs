@@ -161,3 +161,20 @@ pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue
     let sources = sources.iter().map(|source| mailbox::Source((*source).into())).collect();
     StepValue::Wait { sources, timeout_ms, room }
 }
+
+/// A chunk of output. Those that end at an even offset belong to the outline.
+pub fn output_chunk(next: u64, bytes: u64) -> output::Chunk {
+    let body = format!(r#"["meshwork.größe'", "\u0000", {next}]"#).into();
+    output::Chunk { next, bytes, is_outline: next.is_multiple_of(2), body }
+}
+
+/// Appends one chunk to a job's output.
+pub async fn append_output(
+    store: &StoreHandle,
+    claim: Claim,
+    next: u64,
+    bytes: u64,
+) -> output::Appended {
+    let chunks = vec![(claim, output_chunk(next, bytes))];
+    ask(store, output::AppendOutput { chunks }).await.unwrap()[0]
+}

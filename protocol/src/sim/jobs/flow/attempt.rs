@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::flow::{Journal, Stop};
 use crate::job::ClaimedJob;
 use crate::jobs::executor::{Input, Serial};
+use crate::output::writer::Writer;
 use crate::sim::jobs::messages::{Call, Reply, StepBegan};
 use crate::store::runs::StoredFlow;
 use crate::store::{SaveStep, Saved, StoreResult};
@@ -46,6 +47,7 @@ pub(super) struct Attempt {
     pub(super) actions: RefCell<Vec<Action>>,
     /// See [`StepBegan::history`].
     pub(super) history: RefCell<Vec<(String, Arc<str>)>>,
+    pub(super) output: RefCell<Writer>,
     journal: RefCell<Journal>,
     loaded_at: Cell<Instant>,
     requests: RefCell<Vec<Request>>,
@@ -61,6 +63,7 @@ pub(super) async fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
 impl Attempt {
     pub(super) fn new(now: Instant, serial: Serial, job: Arc<ClaimedJob>) -> Self {
         Self {
+            output: Writer::new(1, job.attempt).into(),
             serial,
             job,
             clock: now.into(),

@@ -6,6 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::attempt::{Action, Attempt, until};
+use super::emit;
 use super::script::{Branch, Ending, Op, Script, TIMEOUT_MS};
 use crate::flow::notes::{Failure, FailureKind};
 use crate::flow::{Circumstances, Fault, Found, Kind, Origin, Stop};
@@ -98,13 +99,19 @@ impl Step<'_> {
             }
             (_, Op::Declined) => return Ok(self.fail().into()),
             (_, Op::Flaky) if job.attempt == 1 => {
+                self.emit().await;
                 return Err(AttemptEnd::Retry { error: self.fail(), after: None });
             }
             (_, Op::Mistake) if job.token.0 < 4 => {
                 return Err(AttemptEnd::Panicked("a bug".into()));
             }
-            (_, Op::Flaky | Op::Mistake) => self.save(Tie::default(), &[]).await,
+            (_, Op::Flaky) => {
+                self.emit().await;
+                self.save(Tie::default(), &[]).await
+            }
+            (_, Op::Mistake) => self.save(Tie::default(), &[]).await,
             (_, Op::Work(ms)) => {
+                self.emit().await;
                 self.attempt.within(Duration::from_millis(*ms), || false).await;
                 self.save(Tie::default(), &[]).await
             }
@@ -138,6 +145,12 @@ impl Step<'_> {
             attempt.act(Action::Began(StepBegan { job, run, step: name.into(), history }));
         }
         found
+    }
+
+    async fn emit(&self) {
+        if !emit::token(self.attempt, self.name).await {
+            self.stop::<()>(Stop::Fault(Fault::Store, "no output".into())).await;
+        }
     }
 
     async fn turn(&self) {

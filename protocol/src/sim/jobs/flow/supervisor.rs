@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::attempt::{Action, Attempt, until};
+use super::emit;
 use super::script::Script;
 use super::steps::handle;
 use crate::flow::{Idle, Next, Origin, Question, Sight, Stay, Stop};
@@ -21,7 +22,11 @@ pub(super) async fn run(attempt: Rc<Attempt>, script: Script, policy: RetryPolic
         let read = attempt
             .send(|nth| Call::ReadFlow(attempt.serial, nth, ReadFlow { job: attempt.job.spec.id }));
         let Ok(Reply::Flow(stored)) = attempt.reply(read).await else { return store_failure() };
+        let has_output = stored.has_output;
         attempt.load(stored);
+        if emit::resume(&attempt, has_output).await.is_err() {
+            return store_failure();
+        }
     }
     let end = supervise(&attempt, &script).await;
     attempt.is_concluding.set(true);

@@ -19,6 +19,7 @@ mod fixtures;
 mod flow_fixtures;
 mod history;
 mod inserts;
+mod job_output;
 mod leases;
 mod mailbox;
 mod mesh_limits;
@@ -69,6 +70,10 @@ macro_rules! cases {
 }
 
 cases! {
+    job_output {
+        only_the_running_owner_appends_output_and_only_once,
+        output_is_paged_trimmed_and_deleted_with_its_job,
+    }
     relay {
         parcels_are_taken_once_in_batches_or_returned,
     }

@@ -1,0 +1,65 @@
+//! Checks that a flow's output has no gaps, and that a finished step's item is that of its stored run.
+//!
+//! A simulated step emits and returns the token of its attempt.
+
+use crate::output::entry::{Body, Entry, current};
+use crate::sim::jobs::{Output as JobsOutput, StepBegan};
+use crate::sim::machines::Output;
+use crate::sim::world::{Invariant, Step};
+use crate::store::output::Chunk;
+
+#[derive(Debug)]
+pub(super) struct StepOutput;
+
+fn check_flow(
+    StepBegan { job, run, history, .. }: &StepBegan,
+    chunks: &[Chunk],
+) -> Result<(), String> {
+    let mut entries = Vec::new();
+    for chunk in chunks {
+        let body = Body::parse(&chunk.body).map_err(|error| error.to_string())?;
+        // The attempt has lost its job, and does not know yet.
+        if body.run > *run {
+            return Ok(());
+        }
+        entries.extend(body.entries);
+    }
+    if !entries.iter().map(Entry::offset).eq(0..entries.len() as u64) {
+        return Err(format!("the output of {job} has a gap or a repeat: {entries:?}"));
+    }
+    let kept = current(entries.clone());
+    for (name, result) in history {
+        let own = (*run, Some(name.as_str()));
+        let has_emitted = entries
+            .iter()
+            .any(|it| matches!(it, Entry::Item(it) if (it.run, it.step.as_deref()) == own));
+        let items = kept.iter().filter(|it| (it.run, it.step.as_deref()) == own);
+        // The message of a handled failure ends with the token too.
+        if has_emitted && !items.map(|it| it.value.get()).eq(result.rsplit(' ').take(1)) {
+            return Err(format!(
+                "`{name}` of {job} has returned {result}, but the output is {kept:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Invariant for StepOutput {
+    fn name(&self) -> &'static str {
+        "a finished step's output is shown once"
+    }
+
+    fn needs_durable_commits(&self) -> bool {
+        true
+    }
+
+    fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+        for output in step.outputs {
+            if let Output::Jobs(JobsOutput::StepBegan(began)) = output {
+                let table = &step.world.with_jobs().store.table;
+                check_flow(began, table.output(&began.job).unwrap_or_default())?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! Stores the output of a simulated flow by the real [rules](crate::output::writer).
+
+use super::attempt::Attempt;
+use crate::output::writer::Writer;
+use crate::sim::jobs::messages::{Call, Reply};
+use crate::store::StoreResult;
+use crate::store::output::{AppendOutput, Appended, ReadOutput};
+
+/// Takes up the output of earlier attempts, after the journal is loaded.
+pub(super) async fn resume(attempt: &Attempt, has_output: bool) -> StoreResult<()> {
+    let mut writer = Writer::new(attempt.journal().run, attempt.job.attempt);
+    if has_output {
+        let read = async |request: ReadOutput| {
+            let reply = attempt
+                .reply(attempt.send(|nth| Call::ReadOutput(attempt.serial, nth, request)))
+                .await;
+            reply.map(|it| if let Reply::Chunks(chunks) = it { chunks } else { unreachable!() })
+        };
+        let fresh_run = attempt.journal().fresh_run;
+        writer.load(attempt.job.spec.id, fresh_run, read).await?;
+        writer.resume(&attempt.journal());
+    }
+    attempt.output.replace(writer);
+    Ok(())
+}
+
+/// Emits the attempt's token as the item of a step. Returns `true` once that is stored.
+pub(super) async fn token(attempt: &Attempt, step: &str) -> bool {
+    let item = serde_json::value::to_raw_value(&attempt.job.token.0).expect("a number");
+    attempt.output.borrow_mut().begin_step(step);
+    attempt.output.borrow_mut().emit(Some(step.into()), item).expect("a small item");
+    loop {
+        let chunk = attempt.output.borrow_mut().chunk();
+        let Some(chunk) = chunk else { return true };
+        let (next, request) =
+            (chunk.next, AppendOutput { chunks: vec![(attempt.job.claim(), chunk)] });
+        let reply = attempt
+            .reply(attempt.send(|nth| Call::AppendOutput(attempt.serial, nth, request)))
+            .await;
+        if !matches!(reply, Ok(Reply::Appended(answers)) if answers == [Appended::Stored]) {
+            return false;
+        }
+        attempt.output.borrow_mut().confirm(next);
+    }
+}

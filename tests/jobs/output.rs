@@ -1,0 +1,250 @@
+//! The output of jobs, and its readers.
+
+use std::future::{pending, ready};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, ResponseFuture};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use meshwork::live::{OutputStream, OutputUpdate};
+use meshwork::prelude::*;
+use meshwork::testing::TestMesh;
+use meshwork::{Client, JobUpdate};
+use meshwork_actors::runtime::fair::StartFair;
+use meshwork_actors::store::memory::MemoryStore;
+use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
+use meshwork_protocol::output::limits::{ITEM_BYTES_MAX, OUTPUT_BYTES_MAX};
+use meshwork_protocol::store::{StoreError, StoreResult};
+use tokio::sync::Semaphore;
+
+use crate::waits::{Flow, HOUR, Log, node, result, start};
+
+fn log(cx: &JobContext) -> Data<Log> {
+    cx.data().unwrap()
+}
+
+fn word(update: Result<OutputUpdate<usize, String>, OutcomeError>) -> String {
+    match update.unwrap() {
+        OutputUpdate::Item(it) => format!("{}:{}", it.step.unwrap_or_default(), it.value),
+        OutputUpdate::Reset(it) => format!("{}<{}", it.step.unwrap_or_default(), it.from),
+        OutputUpdate::Finished(it) => it.succeeded().unwrap_or_else(|| "failed".into()),
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn words(output: OutputStream<usize, String>) -> String {
+    output.map(word).collect::<Vec<_>>().await.join(" ")
+}
+
+/// Logs the requests about output by name. It loses the reply to the first of each kind, and to all polls
+/// while the log has `deaf`.
+struct Meter(StoreHandle, Log);
+
+impl Actor for Meter {
+    type Context = actix::Context<Self>;
+}
+
+impl<R: StoreRequest<Response: Send + 'static>> actix::Handler<Call<R>> for Meter {
+    type Result = ResponseFuture<StoreResult<R::Response>>;
+
+    fn handle(&mut self, Call(request): Call<R>, _: &mut Self::Context) -> Self::Result {
+        let name = std::any::type_name::<R>().rsplit("::").next().unwrap();
+        let is_lost =
+            self.1.add(name) == 1 || (name == "ReadOutputEnds" && self.1.count("deaf") > 0);
+        let reply = self.0.call(request);
+        Box::pin(async move {
+            let reply = reply.await;
+            if is_lost { Err(StoreError::Failed("lost".into())) } else { reply }
+        })
+    }
+}
+
+fn metered() -> (Store, Log) {
+    let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+    let log = Log::default();
+    let meter = Meter(store.clone(), log.clone()).start();
+    store.append_output = meter.clone().recipient();
+    store.read_output = meter.clone().recipient();
+    store.output_ends = meter.recipient();
+    (Store::shared(store), log)
+}
+
+#[actix::test]
+async fn a_retried_step_replaces_its_items_and_a_finished_one_repeats_none() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        cx.emit(&0).await?;
+        cx.step("plan", cx.emit(&1)).await?;
+        let draft = async {
+            let (output, attempt) = (cx.emitter(), cx.attempt());
+            actix_rt::spawn(async move { output.emit(&attempt).await }).await.unwrap()?;
+            if attempt == 1 { Err(JobError::retry("cut off")) } else { Ok(()) }
+        };
+        cx.step("draft", draft).await?;
+        cx.sleep("nap", HOUR).await?;
+        cx.emit(&3).await.map(|()| "done".into())
+    }
+
+    let test = TestMesh::start(node("a", &Log::default(), flow)).await.unwrap();
+    let ticket = test.mesh().enqueue(Enqueue::new(&Flow)).await.unwrap();
+    let live = actix_rt::spawn(words(test.mesh().output(&ticket, 0)));
+    for _ in 0..3 {
+        test.drain().await;
+        test.advance(HOUR);
+    }
+    let all = [":0", "plan:1", "draft:1", "draft<2", "draft:2", ":3", "done"];
+    assert_eq!(live.await.unwrap(), all.join(" "));
+    let client = test.client().await;
+    for from in 0..7_u8 {
+        assert_eq!(
+            words(client.output(&ticket, from.into())).await,
+            all[usize::from(from)..].join(" ")
+        );
+    }
+    let second = client.output::<usize, _>(&ticket, 4).next().await;
+    assert!(matches!(second, Some(Ok(OutputUpdate::Item(it))) if it.attempt == 2));
+    let mistyped: Vec<_> = client.output::<bool, _>(&ticket, 5).collect().await;
+    assert!(matches!(
+        mistyped[..],
+        [Err(OutcomeError::ItemNotDecoded(5, _)), Ok(OutputUpdate::Finished(_))]
+    ));
+}
+
+#[actix::test]
+async fn a_rewind_replaces_the_discarded_items_and_a_new_run_appends() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        let nth = log(&cx).add("ran");
+        cx.step("kept", cx.emit(&nth)).await?;
+        if nth == 1 {
+            cx.step("gone", cx.emit(&nth)).await?;
+            cx.emit(&nth).await?;
+            cx.sleep("nap", HOUR).await?;
+        }
+        if nth == 2 { cx.continue_with(&Flow).await } else { Ok("done".into()) }
+    })
+    .await;
+    test.drain().await;
+    test.mesh().rewind(&ticket, "gone").await.unwrap();
+    assert_eq!(result(&test, &ticket).await, "done");
+    assert_eq!(
+        words(test.mesh().output(&ticket, 0)).await,
+        "kept:1 gone:1 :1 gone<1 <2 kept:3 done"
+    );
+}
+
+#[actix::test]
+async fn every_kind_of_outcome_follows_the_last_item() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        cx.emit(&cx.attempt()).await?;
+        match cx.key().unwrap() {
+            "retry" => Err(JobError::retry_after(Duration::ZERO, "again")),
+            "panic" => panic!("a bug"),
+            "timeout" => pending().await,
+            _ => Ok("done".into()),
+        }
+    }
+
+    for (key, attempts, expected) in [
+        ("succeed", 1, ":1 done"),
+        ("retry", 2, ":1 <0 :2 failed"),
+        ("panic", 1, ":1 failed"),
+        ("timeout", 1, ":1 failed"),
+    ] {
+        let mesh = node("a", &Log::default(), flow).store(metered().0).start().await.unwrap();
+        let limit = if key == "timeout" { Duration::from_millis(1) } else { HOUR };
+        let job = Enqueue::new(&Flow).key(key).max_attempts(attempts).timeout(limit);
+        let ticket = mesh.enqueue(job).await.unwrap();
+        assert_eq!(words(mesh.output(&ticket, 0)).await, expected, "{key}");
+        mesh.shutdown(Duration::ZERO).await;
+    }
+}
+
+#[actix::test]
+async fn announcements_need_no_poll_and_polls_need_no_announcement() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        let gate = cx.data::<Arc<Semaphore>>().unwrap();
+        for n in 0..3_u64 {
+            gate.acquire().await?.forget();
+            (0..100).for_each(|done| cx.progress(100 * n + done, 0, ""));
+            cx.emit(&n).await?;
+        }
+        Ok("done".into())
+    }
+
+    let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
+    let mesh = node("a", &log, flow).data(gate.clone()).store(store.clone()).start().await.unwrap();
+    let (client, ticket) =
+        (Client::connect(store).await.unwrap(), mesh.enqueue(Enqueue::new(&Flow)).await.unwrap());
+    let (mut near, mut far) =
+        (mesh.output(&ticket, 0).map(word), client.output(&ticket, 0).map(word));
+    let mut updates = mesh.follow(&ticket);
+    updates.next().await;
+    gate.add_permits(1);
+    assert_eq!([near.next().await.unwrap(), far.next().await.unwrap()], [":0", ":0"]);
+
+    log.add("deaf");
+    gate.add_permits(1);
+    assert_eq!(near.next().await.unwrap(), ":1");
+    let reports = updates.filter_map(|update| {
+        ready(match update {
+            Ok(JobUpdate::Progress(it)) if it.done >= 100 => Some(it.done),
+            _ => None,
+        })
+    });
+    assert_eq!(reports.take(100).collect::<Vec<_>>().await, Vec::from_iter(100..200_u64));
+
+    log.take();
+    gate.add_permits(1);
+    assert_eq!(far.collect::<Vec<_>>().await, [":1", ":2", "done"]);
+}
+
+#[actix::test]
+async fn late_readers_share_one_page_at_a_time() {
+    let (store, log) = metered();
+    let node = Mesh::builder("a").store(store).job_blocking(|Flow, cx: JobContext| {
+        let item = "x".repeat(ITEM_BYTES_MAX - 2);
+        (0..8).try_for_each(|_| cx.emitter().emit_blocking(&item)).map(|()| String::new())
+    });
+    let mesh = node.start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
+    _ = mesh.outcome(&ticket).await;
+    let mut output = mesh.output::<String, _>(&ticket, 0);
+    output.next().await;
+    assert_eq!(log.count("ReadOutput"), 2, "the lost page and its repeat");
+    assert_eq!((output.count().await, log.count("ReadOutput")), (8, 9));
+    let readers = (0..20).map(|_| mesh.output::<String, _>(&ticket, 7).count());
+    assert_eq!(join_all(readers).await, [2; 20]);
+    assert!(log.count("ReadOutput") < 9 + 20);
+}
+
+#[actix::test]
+async fn a_flow_without_output_makes_no_request_about_it() {
+    let (store, log) = metered();
+    let node = node("a", &log, async |cx: JobContext| {
+        cx.step("only", async { Ok(()) }).await?;
+        Err(JobError::retry_after(Duration::ZERO, "again"))
+    });
+    let mesh = node.store(store).start().await.unwrap();
+    let job = mesh.enqueue(Enqueue::new(&Flow).max_attempts(2)).await.unwrap();
+    _ = mesh.outcome(&job).await;
+    assert!(log.take().is_empty());
+}
+
+#[actix::test]
+async fn a_full_output_is_an_error_until_the_next_run_displaces_it() {
+    let (test, ticket, _) = start(async |cx: JobContext| {
+        let item = "x".repeat(ITEM_BYTES_MAX - 2);
+        if log(&cx).add("ran") > 1 {
+            cx.emit(&item).await?;
+            return cx.emit(&item).await.map(|()| "done".into());
+        }
+        while cx.emit(&item).await.is_ok() {}
+        let error = cx.emit(&item).await.unwrap_err();
+        assert!(error.is_permanent() && error.message().contains(&OUTPUT_BYTES_MAX.to_string()));
+        cx.continue_with(&Flow).await
+    })
+    .await;
+    assert_eq!(result(&test, &ticket).await, "done");
+    let first = test.mesh().output::<String, _>(&ticket, 0).next().await;
+    assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
+}

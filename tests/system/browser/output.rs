@@ -1,0 +1,50 @@
+//! Tests that a job's page shows its output as it arrives.
+
+use meshwork::prelude::*;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{Mutex, mpsc};
+
+use super::shop::{node, open};
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Answer;
+
+impl Job for Answer {
+    const NAME: &'static str = "answer";
+    type Output = ();
+}
+
+/// Emits the test's tokens. An empty one makes the step run again.
+async fn answer(
+    _: Answer,
+    cx: JobContext,
+    tokens: Data<Mutex<UnboundedReceiver<String>>>,
+) -> Result<(), JobError> {
+    let draft = async || {
+        while let Some(token) = tokens.lock().await.recv().await {
+            if token.is_empty() {
+                return Err(JobError::retry("cut off"));
+            }
+            cx.emit(&token).await?;
+        }
+        Ok(())
+    };
+    _ = cx.step("draft", draft()).await;
+    cx.step("draft", draft()).await
+}
+
+#[actix::test]
+async fn output_is_shown_live_as_text_and_replaced() {
+    let (tokens, receiver) = mpsc::unbounded_channel::<String>();
+    let mesh = node("a").data(Mutex::new(receiver)).job(answer).start().await.unwrap();
+    let job = mesh.enqueue(Enqueue::new(&Answer)).await.unwrap().id();
+    let (tab, _page) = open(&mesh).await;
+    tab.value(&format!("location.hash = '#jobs/{job}'")).await;
+    for (token, shown) in [("<b>", "<b>"), ("Hi", "<b>Hi"), ("", ""), ("Bye", "Bye")] {
+        tokens.send(token.into()).unwrap();
+        tab.until(&format!("($('#output pre')?.textContent ?? '') === '{shown}'")).await;
+    }
+    drop(tokens);
+    tab.fits_a_phone("output").await;
+    tab.close().await;
+}
