@@ -1,6 +1,6 @@
 //! Runs a client's hub of subscriptions, whose frames travel through the store.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -12,7 +12,7 @@ use meshwork_actors::runtime::fair::{Budget, FairContext, StartFair};
 use meshwork_actors::store::messages::StoreHandle;
 use meshwork_actors::transport::messages::{Dispatch, LinkLost, Parcels};
 use meshwork_protocol::hint::Hint;
-use meshwork_protocol::id::NodeId;
+use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::Payload;
 use meshwork_protocol::live::limits::CLIENT_PEERS_FRESH_FOR;
@@ -44,14 +44,14 @@ impl ClientLive {
         has_notices: bool,
     ) -> (Self, Recipient<ParcelsStored>) {
         let status = if has_notices { Ok(()) } else { Err(LiveError::NoRoute) };
-        let known = Mutex::new(Known { nodes: BTreeSet::new(), status, until: Instant::ZERO });
+        let known = Mutex::new(Known { nodes: BTreeMap::new(), status, until: Instant::ZERO });
         let peers = Arc::new(Peers { store: store.clone(), name: name.clone(), known });
         let shared = peers.clone();
         let find_peers: FindPeers = Box::new(move || {
             let peers = shared.clone();
             Box::pin(async move { peers.known().await.nodes })
         });
-        let (live, commands) = Live::channel();
+        let (live, commands) = Live::channel(Arc::default());
         let route = Route::create_fair(Budget::default(), |ctx| {
             let recipients =
                 Recipients { dispatch: ctx.address().recipient(), read: store.read_actors.clone() };
@@ -91,7 +91,7 @@ struct Peers {
 #[derive(Clone)]
 struct Known {
     /// The result of the last read that succeeded.
-    nodes: BTreeSet<NodeId>,
+    nodes: BTreeMap<NodeId, Generation>,
     status: Result<(), LiveError>,
     until: Instant,
 }
@@ -107,13 +107,17 @@ impl Peers {
         Known::clone(&known)
     }
 
-    async fn read(&self) -> Result<BTreeSet<NodeId>, LiveError> {
+    async fn read(&self) -> Result<BTreeMap<NodeId, Generation>, LiveError> {
         let listen = SendHints { from: self.name.clone(), hints: Vec::new() };
         if !self.store.call(listen).await? {
             return Err(LiveError::NoRoute);
         }
         let leases = self.store.call(Leases).await?;
-        Ok(leases.into_iter().filter(|it| !it.reaped).map(|it| it.owner.node).collect())
+        Ok(leases
+            .into_iter()
+            .filter(|it| !it.reaped)
+            .map(|it| (it.owner.node, it.owner.generation))
+            .collect())
     }
 }
 

@@ -22,7 +22,7 @@ type Decode<T> = fn(&Item) -> Result<T, String>;
 ///
 /// It begins with a [`Snapshot`](Delivery::Snapshot). Each gap is reported as [`Missed`](Delivery::Missed),
 /// followed by a new snapshot. The count is a lower bound: `Missed(0)` means that events may be lost, for
-/// example because a node has joined or left. An event that cannot be decoded counts as missed.
+/// example because a node has crashed. An event that cannot be decoded counts as missed.
 ///
 /// The stream ends when its node stops or its client is closed. Drop it to unsubscribe.
 #[must_use = "dropping a subscription ends it"]

@@ -1,12 +1,12 @@
 //! Connects the hub of subscriptions.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use meshwork_actors::live::handle::Commands;
 use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::store::messages::StoreHandle;
-use meshwork_protocol::id::NodeId;
+use meshwork_protocol::id::{Generation, NodeId};
 
 use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
@@ -32,10 +32,13 @@ pub(super) fn connect(
     };
     move |_| {
         let find_peers: FindPeers = Box::new(move || {
-            let mut peers: BTreeSet<NodeId> =
-                table.load().present().map(|it| it.id.clone()).collect();
-            peers.extend(identity.links().unlinked().map(|(node, _)| node.clone()));
-            peers.retain(|node| *node != identity.node && node.as_str() != TEST_LEASE);
+            let mut peers: BTreeMap<NodeId, Generation> =
+                table.load().present().map(|it| (it.id.clone(), it.generation)).collect();
+            for (node, unlinked) in identity.links().unlinked() {
+                let known = peers.entry(node.clone()).or_insert(unlinked.generation);
+                *known = unlinked.generation.max(*known);
+            }
+            peers.retain(|node, _| *node != identity.node && node.as_str() != TEST_LEASE);
             Box::pin(std::future::ready(peers))
         });
         LiveHub::new(commands, find_peers, recipients)

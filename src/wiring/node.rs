@@ -121,6 +121,7 @@ pub(crate) struct Wired {
 
 /// What the drain of a node asks, of its actors and of the store.
 pub(crate) struct DrainRecipients {
+    pub(crate) live: Live,
     pub(crate) close_stealer: Recipient<CloseStealer>,
     pub(crate) close_deque: Recipient<CloseDeque>,
     /// `TenantExecutor` and `ActorHost`.
@@ -189,7 +190,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         .transpose()?;
 
     let Parts { identity, metrics, store, links, deaths, reports, .. } = parts;
-    let (live, commands) = Live::channel();
+    let (live, commands) = Live::channel(w.writes("LiveHub", &metrics));
     let shared = Shared {
         identity,
         metrics,
@@ -213,6 +214,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
+        live: live.clone(),
         close_stealer: w.recipient("Drain", &unstarted.jobs.stealer),
         close_deque: w.recipient("Drain", &unstarted.jobs.deque),
         await_idle: [

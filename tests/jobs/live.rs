@@ -67,7 +67,7 @@ async fn next<E, S>(subscription: &mut Subscription<E, S>) -> Delivery<E, S> {
     tokio::time::timeout(LIMIT, subscription.recv()).await.unwrap().unwrap()
 }
 
-/// Skips the reports of nodes that have joined or left.
+/// Skips the gaps of unknown size, which a slow start or stop can cause.
 async fn next_event<E>(subscription: &mut Subscription<E>) -> E {
     loop {
         match next(subscription).await {
@@ -114,12 +114,14 @@ async fn subscription_survives_a_restart_of_the_publisher_and_ends_with_its_own_
     let a = start("a", &store, None).await;
     let mut news = a.subscribe_to(&topic).await.unwrap();
     assert_eq!(next(&mut news).await, Snapshot(()));
+    let mut witness = a.subscribe_to(&topic).await.unwrap();
+    assert_eq!(next(&mut witness).await, Snapshot(()));
     for life in 0..2 {
         let b = start("b", &store, Some(&a)).await;
         until_wanted(&b, "news", true).await;
         eventually("b knows a", async || b.members().present().count() == 2).await;
         b.publish(&topic, &life).await.unwrap();
-        assert_eq!(next(&mut news).await, Missed(0));
+        assert!(life > 0 || next(&mut witness).await == Event(0), "a join is not a gap");
         assert_eq!(next_event(&mut news).await, life);
         stop(&[&b]).await;
     }
@@ -177,6 +179,8 @@ async fn slow_subscriber_misses_messages_and_delays_nobody() {
     for expected in [Snapshot(()), Missed(20), Snapshot(())] {
         assert_eq!(next(&mut slow).await, expected);
     }
+    let metrics = test.mesh().metrics();
+    assert_eq!((metrics.live_gaps, metrics.live_messages_missed), (1, 20));
 }
 
 struct Socket(mpsc::UnboundedSender<Delivery<u32, ()>>);
@@ -229,6 +233,9 @@ async fn limits_are_errors() {
     assert_eq!(subscribe(SUBJECTS_MAX).err(), Some(LiveError::TooManySubjects));
     readers.extend((1..SUBSCRIBERS_MAX).map(|_| subscribe(0).unwrap()));
     assert_eq!(subscribe(0).err(), Some(LiveError::TooManySubscribers));
+    let foreign = Subject::Topic(Tenant::new("acme").unwrap(), "0".into());
+    readers.push(mesh.live().subscribe(foreign).unwrap());
+    assert_eq!(mesh.metrics().live_refusals, 2);
     drop(readers);
     eventually("there is room again", async || subscribe(SUBJECTS_MAX).is_ok()).await;
 }

@@ -10,24 +10,27 @@ use meshwork_protocol::live::effect::Update;
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::frame::{Change, Payload};
 use meshwork_protocol::live::limits::{
-    ANNOUNCE_QUEUE_BYTES, ANNOUNCEMENT_BYTES_MAX, FRAME_ITEMS_MAX, MESSAGE_BYTES_MAX,
+    ANNOUNCE_QUEUE_BYTES, ANNOUNCEMENT_BYTES_MAX, CLOSE_WAIT, FRAME_ITEMS_MAX, MESSAGE_BYTES_MAX,
     PUBLISH_QUEUE_BYTES, SUBJECTS_MAX,
 };
 use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::store::actors::{CloseTurn, Closed};
 use meshwork_protocol::wire::codec;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::coop;
 
 use super::feed::{Feed, Item, Place};
+use super::quota::{Quota, Room};
+use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
 
 /// A request to the hub. Each holds a permit or returns one, which bounds their queue.
 pub(super) enum Command {
-    Subscribe(Subject, Arc<Feed>, OwnedSemaphorePermit),
+    Subscribe(Subject, Arc<Feed>, Room),
     Unsubscribe(Subject),
-    Publish(Subject, Payload, OwnedSemaphorePermit),
-    Forward(Subject, Payload, OwnedSemaphorePermit, oneshot::Sender<bool>),
+    Publish(Subject, Payload, Room),
+    Forward(Subject, Payload, Room, oneshot::Sender<bool>),
+    Close(oneshot::Sender<()>),
 }
 
 /// The subjects that have subscribers.
@@ -35,14 +38,18 @@ pub(super) enum Command {
 struct Wanted {
     here: HashMap<Subject, Arc<Feed>>,
     elsewhere: HashSet<Subject>,
+    /// The hashes of the topics whose use the hub has recorded.
+    used: HashSet<u16>,
+    is_closing: bool,
 }
 
 struct Shared {
     wanted: RwLock<Wanted>,
     commands: mpsc::UnboundedSender<Command>,
-    subjects: Arc<Semaphore>,
-    published_bytes: Arc<Semaphore>,
-    announced_bytes: Arc<Semaphore>,
+    subjects: Quota,
+    published_bytes: Quota,
+    announced_bytes: Quota,
+    metrics: Arc<Metrics>,
 }
 
 /// A handle to the subscriptions of one node or client.
@@ -51,14 +58,15 @@ pub struct Live(Arc<Shared>);
 
 impl Live {
     /// Returns a handle, and the queue for its hub.
-    pub fn channel() -> (Self, Commands) {
+    pub fn channel(metrics: Arc<Metrics>) -> (Self, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
         let live = Self(Arc::new(Shared {
             wanted: RwLock::default(),
             commands,
-            subjects: Arc::new(Semaphore::new(SUBJECTS_MAX)),
-            published_bytes: Arc::new(Semaphore::new(PUBLISH_QUEUE_BYTES)),
-            announced_bytes: Arc::new(Semaphore::new(ANNOUNCE_QUEUE_BYTES)),
+            subjects: Quota::new(SUBJECTS_MAX),
+            published_bytes: Quota::new(PUBLISH_QUEUE_BYTES),
+            announced_bytes: Quota::new(ANNOUNCE_QUEUE_BYTES),
+            metrics,
         }));
         (live.clone(), Commands { live, receiver })
     }
@@ -80,6 +88,28 @@ impl Live {
             self.wanted_mut().elsewhere.insert(subject);
         } else {
             self.wanted_mut().elsewhere.remove(&subject);
+        }
+    }
+
+    pub(super) fn set_used(&self, topic_hash: u16) {
+        self.wanted_mut().used.insert(topic_hash);
+    }
+
+    pub(super) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    fn refuse(&self, error: LiveError) -> LiveError {
+        self.metrics().live_refusals.increment();
+        error
+    }
+
+    /// Ends publishing on topics, and waits briefly until the peers have the last messages.
+    pub async fn close(&self) {
+        self.wanted_mut().is_closing = true;
+        let (caller, closed) = oneshot::channel();
+        if self.send(Command::Close(caller)).is_ok() {
+            _ = actix_rt::time::timeout(CLOSE_WAIT, closed).await;
         }
     }
 
@@ -108,41 +138,51 @@ impl Live {
         Ok(message.weight() as u32)
     }
 
-    async fn room(&self, bytes: u32) -> Result<OwnedSemaphorePermit, LiveError> {
-        self.0
-            .published_bytes
-            .clone()
-            .acquire_many_owned(bytes)
-            .await
-            .map_err(|_| LiveError::Stopped)
+    async fn room(&self, topic: &Subject, bytes: u32) -> Result<Room, LiveError> {
+        self.0.published_bytes.take(topic, bytes).await.ok_or(LiveError::Stopped)
+    }
+
+    fn may_discard(&self, topic: &Subject) -> bool {
+        let wanted = self.wanted();
+        let is_wanted = wanted.elsewhere.contains(topic) || wanted.here.contains_key(topic);
+        !is_wanted && topic.topic_hash().is_some_and(|hash| wanted.used.contains(&hash))
+    }
+
+    fn queue(&self, topic: &Subject, message: Payload, room: Room) -> Result<(), LiveError> {
+        // The lock keeps every accepted message ahead of `Command::Close`.
+        let wanted = self.wanted();
+        if wanted.is_closing {
+            return Err(LiveError::Stopped);
+        }
+        self.send(Command::Publish(topic.clone(), message, room))
     }
 
     /// Publishes a node's message, once the hub's queue has room.
     pub async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
-        if !self.is_wanted(topic) {
+        if self.may_discard(topic) {
             // A loop of calls must not hold its thread.
             coop::consume_budget().await;
             return Ok(());
         }
-        let room = self.room(bytes).await?;
-        self.send(Command::Publish(topic.clone(), message, room))
+        let room = self.room(topic, bytes).await?;
+        self.queue(topic, message, room)
     }
 
     /// Publishes a node's message, unless the hub's queue is full.
     pub fn try_publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
-        if !self.is_wanted(topic) {
+        if self.may_discard(topic) {
             return Ok(());
         }
-        let room = self.0.published_bytes.clone().try_acquire_many_owned(bytes);
-        self.send(Command::Publish(topic.clone(), message, room.map_err(|_| LiveError::Full)?))
+        let room = self.0.published_bytes.try_take(topic, bytes);
+        self.queue(topic, message, room.ok_or_else(|| self.refuse(LiveError::Full))?)
     }
 
     /// Hands a client's message to a node, and waits until that node has published it.
     pub async fn forward(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
-        let room = self.room(bytes).await?;
+        let room = self.room(topic, bytes).await?;
         let (caller, confirmed) = oneshot::channel();
         self.send(Command::Forward(topic.clone(), message, room, caller))?;
         confirmed.await.map_err(|_| LiveError::Stopped)?.then_some(()).ok_or(LiveError::Unconfirmed)
@@ -157,10 +197,11 @@ impl Live {
         }
         let message = Payload(encode());
         if message.0.len() <= ANNOUNCEMENT_BYTES_MAX
-            && let Ok(room) =
-                self.0.announced_bytes.clone().try_acquire_many_owned(message.weight() as u32)
+            && let Some(room) = self.0.announced_bytes.try_take(subject, message.weight() as u32)
         {
             _ = self.send(Command::Publish(subject.clone(), message, room));
+        } else {
+            self.metrics().live_messages_dropped.increment();
         }
     }
 
@@ -185,18 +226,14 @@ impl Live {
         let feed = if let Some(feed) = wanted.here.get(&subject) {
             feed.clone()
         } else {
-            let room = self
-                .0
-                .subjects
-                .clone()
-                .try_acquire_owned()
-                .map_err(|_| LiveError::TooManySubjects)?;
+            let room = self.0.subjects.try_take(&subject, 1);
+            let room = room.ok_or_else(|| self.refuse(LiveError::TooManySubjects))?;
             let feed = Arc::new(Feed::new(&subject));
             self.send(Command::Subscribe(subject.clone(), feed.clone(), room))?;
             wanted.here.insert(subject.clone(), feed.clone());
             feed
         };
-        let place = feed.join()?;
+        let place = feed.join().map_err(|error| self.refuse(error))?;
         Ok(Reader {
             live: self.clone(),
             subject,
@@ -229,7 +266,6 @@ pub(super) struct CommandBatch(pub(super) Vec<Command>);
 impl Drop for Commands {
     fn drop(&mut self) {
         self.receiver.close();
-        self.live.0.published_bytes.close();
         let wanted = std::mem::take(&mut *self.live.wanted_mut());
         wanted.here.values().for_each(|feed| feed.close());
     }
@@ -270,6 +306,8 @@ impl Stream for Reader {
                 Some(Update::Reset(missed, batch)) => {
                     this.snapshot = Some(Item { at: batch.len() - 1, batch });
                     if std::mem::replace(&mut this.has_begun, true) {
+                        this.live.metrics().live_gaps.increment();
+                        this.live.metrics().live_messages_missed.add(missed as usize);
                         break Some(Delivery::Missed(missed));
                     }
                 }

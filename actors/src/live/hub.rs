@@ -4,12 +4,12 @@
 //! [`Parcels`], [`Unsent`] and [`LinkLost`] from the courier and the relay. It sends [`Dispatch`] to the
 //! courier, and reads the states of watched actors. If it dies, the node stops.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use actix::prelude::*;
 use futures_util::future::LocalBoxFuture;
-use meshwork_protocol::id::NodeId;
+use meshwork_protocol::id::{Generation, NodeId};
 use meshwork_protocol::live::effect::Effect;
 use meshwork_protocol::live::frame::{Frame, Payload};
 use meshwork_protocol::live::hub::{Hub, Input};
@@ -18,17 +18,18 @@ use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::store::roster::ReadActors;
 use meshwork_protocol::wire::codec;
 use meshwork_protocol::wire::parcel::Service;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use super::feed::Feed;
 use super::handle::{Command, CommandBatch, Commands, Live};
+use super::quota::Room;
 use crate::runtime::driver::{Carrier, Driver};
 use crate::runtime::fair::FairContext;
 use crate::store::messages::{AskStore, Call};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 
 /// Lists the other live nodes.
-pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeSet<NodeId>>>;
+pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeMap<NodeId, Generation>>>;
 
 /// What the hub sends to.
 pub struct Recipients {
@@ -43,9 +44,11 @@ pub struct LiveHub {
     driver: Driver<Hub>,
     live: Live,
     commands: Option<Commands>,
-    feeds: HashMap<Subject, (Arc<Feed>, OwnedSemaphorePermit)>,
-    forwards: HashMap<u64, (oneshot::Sender<bool>, OwnedSemaphorePermit)>,
+    feeds: HashMap<Subject, (Arc<Feed>, Room)>,
+    forwards: HashMap<u64, (oneshot::Sender<bool>, Room)>,
     last_forward: u64,
+    /// The caller of [`Live::close`].
+    closer: Option<oneshot::Sender<()>>,
     /// The frames of the current dispatch.
     payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
@@ -62,6 +65,7 @@ impl LiveHub {
             feeds: HashMap::new(),
             forwards: HashMap::new(),
             last_forward: 0,
+            closer: None,
             payloads: BTreeMap::new(),
             find_peers,
             recipients,
@@ -89,6 +93,12 @@ impl Carrier for LiveHub {
             Effect::Wanted(subject, is_wanted) => {
                 self.live.set_wanted_elsewhere(subject, is_wanted);
             }
+            Effect::Used(hash) => self.live.set_used(hash),
+            Effect::Closed => {
+                if let Some(caller) = self.closer.take() {
+                    _ = caller.send(());
+                }
+            }
             Effect::FindPeers => {
                 let peers = (self.find_peers)().into_actor(self);
                 ctx.spawn(peers.map(|peers, hub, ctx| hub.input(Input::Peers(peers), ctx)));
@@ -113,6 +123,7 @@ impl Carrier for LiveHub {
     }
 
     fn publish(&mut self, _: &mut FairContext<Self>) {
+        self.live.metrics().live_messages_dropped.add(self.driver.machine_mut().take_dropped());
         while let Some((to, payloads)) = self.payloads.pop_first() {
             self.recipients.dispatch.do_send(Dispatch { to, service: Service::Live, payloads });
         }
@@ -132,6 +143,7 @@ impl Actor for LiveHub {
 impl StreamHandler<CommandBatch> for LiveHub {
     fn handle(&mut self, CommandBatch(commands): CommandBatch, ctx: &mut Self::Context) {
         let mut messages = BTreeMap::<Subject, Vec<Payload>>::new();
+        let mut close = None;
         for command in commands {
             match command {
                 Command::Publish(subject, message, room) => {
@@ -141,6 +153,10 @@ impl StreamHandler<CommandBatch> for LiveHub {
                 Command::Subscribe(subject, feed, room) => {
                     self.feeds.insert(subject.clone(), (feed, room));
                     self.input(Input::Subscribe(subject), ctx);
+                }
+                Command::Close(caller) => {
+                    self.closer = Some(caller);
+                    close = Some(Input::Close);
                 }
                 Command::Unsubscribe(subject) => {
                     self.feeds.remove(&subject);
@@ -153,7 +169,8 @@ impl StreamHandler<CommandBatch> for LiveHub {
                 }
             }
         }
-        self.inputs(messages.into_iter().map(|(subject, it)| Input::Publish(subject, it)), ctx);
+        let published = messages.into_iter().map(|(subject, it)| Input::Publish(subject, it));
+        self.inputs(published.chain(close), ctx);
     }
 }
 

@@ -3,3 +3,4 @@
 pub mod feed;
 pub mod handle;
 pub mod hub;
+mod quota;

@@ -172,6 +172,14 @@ counters! {
     isolated,
     /// Current number of live nodes with which this node shares only the store.
     nodes_unlinked,
+    /// Messages for subscribers that this node dropped because a peer was behind or a queue was full.
+    live_messages_dropped,
+    /// Messages that subscribers on this node are known to have missed, counted for each subscriber.
+    live_messages_missed,
+    /// Gaps reported to subscribers on this node, including those of unknown size.
+    live_gaps,
+    /// Subscriptions and published messages that this node refused for lack of room.
+    live_refusals,
 }
 
 impl Metrics {

@@ -74,7 +74,7 @@ pub enum Step {
     CancelHandlers,
     /// Stop the workers of passes, each after the pass that it runs.
     StopWorkers,
-    /// Stop the keeper of the lease.
+    /// Stop the keeper of the lease, and send the last messages of topics.
     StopKeeper,
     /// Retire the lease.
     Retire,

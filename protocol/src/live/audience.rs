@@ -1,12 +1,14 @@
 //! The publisher's side: which peers subscribe to what, and how much each may be sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::effect::{Effect, Effects};
 use super::frame::{Frame, Payload, Position};
-use super::limits::{FRAME_ITEMS_MAX, PROBE_BYTES, RENEW_EVERY, SUBJECTS_MAX, TERM, WINDOW_BYTES};
+use super::limits::{
+    FRAME_ITEMS_MAX, PROBE_BYTES, RENEW_EVERY, SUBJECTS_MAX, TENANT_SHARES, TERM, WINDOW_BYTES,
+};
 use super::subject::Subject;
-use crate::id::NodeId;
+use crate::id::{NodeId, Tenant};
 use crate::time::Instant;
 use crate::wire::codec;
 
@@ -24,6 +26,32 @@ struct Peer {
     confirmed_bytes: u64,
     /// Whether it may have missed messages that no later frame has revealed.
     is_behind: bool,
+    /// For each unconfirmed frame: `sent_bytes` after it, its tenant and its size.
+    frames: VecDeque<(u64, Option<Tenant>, u64)>,
+    unconfirmed_bytes: BTreeMap<Option<Tenant>, u64>,
+}
+
+impl Peer {
+    /// Counts a frame as sent, unless its tenant already uses as much of the window as is still free.
+    fn admit(&mut self, tenant: Option<Tenant>, bytes: u64) -> bool {
+        let free = (2 * WINDOW_BYTES).saturating_sub(self.sent_bytes - self.confirmed_bytes);
+        if self.unconfirmed_bytes.get(&tenant).copied().unwrap_or(0) >= free {
+            return false;
+        }
+        self.sent_bytes += bytes;
+        *self.unconfirmed_bytes.entry(tenant.clone()).or_default() += bytes;
+        self.frames.push_back((self.sent_bytes, tenant, bytes));
+        true
+    }
+
+    fn confirm(&mut self, bytes: u64) {
+        self.confirmed_bytes = bytes.clamp(self.confirmed_bytes, self.sent_bytes);
+        let count = self.frames.partition_point(|(end, ..)| *end <= bytes);
+        for (_, tenant, size) in self.frames.drain(..count) {
+            *self.unconfirmed_bytes.entry(tenant).or_default() -= size;
+        }
+        self.unconfirmed_bytes.retain(|_, left| *left > 0);
+    }
 }
 
 #[derive(Debug)]
@@ -32,6 +60,11 @@ pub(super) struct Audience {
     peers: BTreeMap<NodeId, Peer>,
     last_registration: u64,
     sweep_at: Instant,
+    /// The hashes of the topics on which this process has published.
+    used: BTreeSet<u16>,
+    /// Once the node is stopping: the peers that have yet to confirm, and how many bytes.
+    closing: Option<BTreeMap<NodeId, u64>>,
+    pub(super) dropped: usize,
 }
 
 impl Audience {
@@ -41,6 +74,9 @@ impl Audience {
             peers: BTreeMap::new(),
             last_registration: random,
             sweep_at: Instant::ZERO,
+            used: BTreeSet::new(),
+            closing: None,
+            dropped: 0,
         }
     }
 
@@ -64,12 +100,13 @@ impl Audience {
                 continue;
             }
             // The registrations of the peer's previous process may not have expired yet.
-            if peer.registrations >= 2 * SUBJECTS_MAX || subject.check().is_err() {
+            if peer.registrations >= 2 * TENANT_SHARES * SUBJECTS_MAX || subject.check().is_err() {
                 continue;
             }
             peer.registrations += 1;
             self.last_registration = self.last_registration.wrapping_add(1);
-            let next = Position { registration: self.last_registration, count: 0 };
+            let is_used = subject.topic_hash().is_none_or(|hash| self.used.contains(&hash));
+            let next = Position { registration: self.last_registration, count: u64::from(is_used) };
             let registrations = self.subjects.entry(subject.clone()).or_default();
             if registrations.is_empty() {
                 effects.push_back(Effect::Wanted(subject.clone(), true));
@@ -77,7 +114,49 @@ impl Audience {
             registrations.insert(node.clone(), Registration { next, until: now + TERM });
             positions.push((subject, next));
         }
-        effects.push_back(Effect::Send(node.clone(), Frame::Positions(positions)));
+        effects.push_back(Effect::Send(node.clone(), self.frame_of(positions)));
+    }
+
+    fn frame_of(&self, positions: Vec<(Subject, Position)>) -> Frame {
+        if self.is_closing() {
+            Frame::LastPositions(positions)
+        } else {
+            Frame::Positions(positions)
+        }
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closing.is_some()
+    }
+
+    /// Sends the last positions to the subscribers of topics. The others can read the store.
+    pub(super) fn close(&mut self, effects: &mut Effects) {
+        let topics = self.subjects.iter().filter(|(it, _)| matches!(it, Subject::Topic(..)));
+        let nodes: BTreeSet<NodeId> = topics.flat_map(|(_, it)| it.keys().cloned()).collect();
+        let mut awaited = BTreeMap::new();
+        for (node, peer) in self.peers.iter_mut().filter(|(it, _)| nodes.contains(*it)) {
+            // The extra byte distinguishes the last echo from earlier ones.
+            peer.sent_bytes += 1;
+            awaited.insert(node.clone(), peer.sent_bytes);
+        }
+        if awaited.is_empty() {
+            effects.push_back(Effect::Closed);
+        }
+        self.closing = Some(awaited.clone());
+        for (node, bytes) in awaited {
+            self.send_positions(&node, effects);
+            effects.push_back(Effect::Send(node, Frame::Probe(bytes)));
+        }
+    }
+
+    fn stop_awaiting(&mut self, node: &NodeId, bytes: u64, effects: &mut Effects) {
+        let Some(awaited) = &mut self.closing else { return };
+        if awaited.get(node).is_some_and(|last| *last <= bytes) {
+            awaited.remove(node);
+            if awaited.is_empty() {
+                effects.push_back(Effect::Closed);
+            }
+        }
     }
 
     pub(super) fn remove(&mut self, node: &NodeId, subject: Subject, effects: &mut Effects) {
@@ -98,6 +177,11 @@ impl Audience {
         messages: &[Payload],
         effects: &mut Effects,
     ) {
+        if let Some(hash) = subject.topic_hash()
+            && self.used.insert(hash)
+        {
+            effects.push_back(Effect::Used(hash));
+        }
         let Some(registrations) = self.subjects.get_mut(subject) else { return };
         let bytes =
             codec::encoded_len(subject) + messages.iter().map(Payload::weight).sum::<usize>();
@@ -105,13 +189,13 @@ impl Audience {
             let Some(peer) = self.peers.get_mut(node) else { continue };
             let first = registration.next;
             registration.next.count += messages.len() as u64;
-            if peer.sent_bytes - peer.confirmed_bytes >= WINDOW_BYTES {
+            if !peer.admit(subject.tenant(), bytes as u64) {
+                self.dropped += messages.len();
                 peer.is_behind = true;
                 continue;
             }
             let frame = Frame::Messages(subject.clone(), first, messages.to_vec());
             effects.push_back(Effect::Send(node.clone(), frame));
-            peer.sent_bytes += bytes as u64;
             if peer.sent_bytes - peer.probed_bytes >= PROBE_BYTES {
                 peer.probed_bytes = peer.sent_bytes;
                 effects.push_back(Effect::Send(node.clone(), Frame::Probe(peer.sent_bytes)));
@@ -121,22 +205,28 @@ impl Audience {
 
     /// Opens the window. A peer that has caught up is shown what it has missed.
     pub(super) fn confirm(&mut self, node: &NodeId, bytes: u64, effects: &mut Effects) {
+        self.stop_awaiting(node, bytes, effects);
         let Some(peer) = self.peers.get_mut(node) else { return };
-        peer.confirmed_bytes = bytes.clamp(peer.confirmed_bytes, peer.sent_bytes);
+        peer.confirm(bytes);
         if peer.sent_bytes - peer.confirmed_bytes >= PROBE_BYTES || !peer.is_behind {
             return;
         }
         peer.is_behind = false;
+        self.send_positions(node, effects);
+    }
+
+    fn send_positions(&self, node: &NodeId, effects: &mut Effects) {
         let subjects = self.subjects.iter();
         let positions: Vec<_> = subjects
             .filter_map(|(subject, it)| Some((subject.clone(), it.get(node)?.next)))
             .collect();
         for chunk in positions.chunks(FRAME_ITEMS_MAX) {
-            effects.push_back(Effect::Send(node.clone(), Frame::Positions(chunk.to_vec())));
+            effects.push_back(Effect::Send(node.clone(), self.frame_of(chunk.to_vec())));
         }
     }
 
-    pub(super) fn lost(&mut self, node: &NodeId) {
+    pub(super) fn lost(&mut self, node: &NodeId, effects: &mut Effects) {
+        self.stop_awaiting(node, u64::MAX, effects);
         if let Some(peer) = self.peers.get_mut(node) {
             peer.is_behind = true;
         }

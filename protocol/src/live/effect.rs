@@ -26,6 +26,11 @@ pub enum Effect {
     Deliver(Subject, Update),
     /// Whether other processes subscribe to the subject from now on.
     Wanted(Subject, bool),
+    /// Messages on topics with this [hash](Subject::topic_hash) may be discarded from now on, if they have
+    /// no subscribers. Until then, the hub must get them all.
+    Used(u16),
+    /// The peers have received this node's last messages, or cannot be reached.
+    Closed,
     /// List the other live nodes.
     FindPeers,
     /// Read the states of these actors, or of the first few.

@@ -2,6 +2,7 @@
 
 use super::limits::{
     MESSAGE_BYTES_MAX, PUBLISH_QUEUE_BYTES, SUBJECT_BYTES_MAX, SUBJECTS_MAX, SUBSCRIBERS_MAX,
+    TENANT_SHARES,
 };
 use crate::store::StoreError;
 
@@ -27,16 +28,16 @@ pub enum LiveError {
     /// The actor's state is not one of this type and format. The value is the reason.
     #[error("the actor's state cannot be decoded: {0}")]
     NotDecoded(String),
-    /// The node's queue has no room for the message.
+    /// The node's queue has no room for more messages of this tenant.
     #[error(
-        "the queue of {PUBLISH_QUEUE_BYTES} bytes for published messages is full; call `publish`, which \
-         waits for room"
+        "the queue for published messages is full ({PUBLISH_QUEUE_BYTES} bytes per tenant, and \
+         {TENANT_SHARES} times that in all); call `publish`, which waits for room"
     )]
     Full,
     /// The node or client subscribes to too many different topics, actors and jobs.
     #[error(
-        "this process already subscribes to {SUBJECTS_MAX} topics, actors and jobs; drop unused \
-         subscriptions or add nodes"
+        "this process subscribes to too many topics and actors ({SUBJECTS_MAX} per tenant, and \
+         {TENANT_SHARES} times that in all); drop unused subscriptions or add nodes"
     )]
     TooManySubjects,
     /// The topic, actor or job has too many subscribers on this node or client.

@@ -1,12 +1,12 @@
 //! The messages that a client hands to a node for publishing, because nobody registers with a client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::effect::{Effect, Effects};
 use super::frame::{Frame, Payload};
 use super::limits::FORWARD_WAIT;
 use super::subject::Subject;
-use crate::id::NodeId;
+use crate::id::{Generation, NodeId};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
@@ -31,14 +31,19 @@ impl Forwards {
         self.unsent.push((number, subject, message));
     }
 
-    pub(super) fn send(&mut self, now: Instant, live: &BTreeSet<NodeId>, effects: &mut Effects) {
+    pub(super) fn send(
+        &mut self,
+        now: Instant,
+        live: &BTreeMap<NodeId, Generation>,
+        effects: &mut Effects,
+    ) {
         let is_overdue = self.deadlines.values().next().is_some_and(|at| *at <= now);
-        if let Some(node) = self.via.clone().filter(|it| is_overdue || !live.contains(it)) {
+        if let Some(node) = self.via.clone().filter(|it| is_overdue || !live.contains_key(it)) {
             self.lost(&node, effects);
         }
         if self.via.is_none() && !self.unsent.is_empty() {
             self.choices += 1;
-            self.via = live.iter().nth(self.choices % live.len().max(1)).cloned();
+            self.via = live.keys().nth(self.choices % live.len().max(1)).cloned();
         }
         for (number, subject, message) in self.unsent.drain(..) {
             if let Some(node) = &self.via {

@@ -24,7 +24,8 @@ impl Payload {
 pub struct Position {
     /// Identifies the registration. Each process counts up from a random number.
     pub registration: u64,
-    /// The number of earlier messages, including those that were not sent.
+    /// The number of earlier messages, including those that were not sent. It starts at 1 if the
+    /// process may have published before the registration, so 0 proves that nothing was missed.
     pub count: u64,
 }
 
@@ -54,6 +55,11 @@ pub enum Frame {
     Forward(u64, Subject, Payload),
     /// The client's message with this number is published.
     Forwarded(u64),
+    /// The positions of a node that is stopping, and publishes on no topic any more.
+    LastPositions(
+        #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
+        Vec<(Subject, Position)>,
+    ),
 }
 
 impl Frame {

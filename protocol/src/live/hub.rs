@@ -1,6 +1,6 @@
 //! [`Hub`], one process's end of all subscriptions.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::audience::Audience;
 use super::effect::{Effect, Effects};
@@ -10,7 +10,7 @@ use super::interests::Interests;
 use super::limits::{FRAME_BYTES, FRAME_ITEMS_MAX, TICK};
 use super::states::States;
 use super::subject::Subject;
-use crate::id::NodeId;
+use crate::id::{Generation, NodeId};
 use crate::machine::Machine;
 use crate::store::turns::State;
 use crate::time::Instant;
@@ -31,9 +31,11 @@ pub enum Input {
     /// Frames to or from that process may be lost.
     Lost(NodeId),
     /// The answer to [`Effect::FindPeers`].
-    Peers(BTreeSet<NodeId>),
+    Peers(BTreeMap<NodeId, Generation>),
     /// The answer to [`Effect::Read`]. It is empty if the store has failed.
     Read(Vec<State>),
+    /// This node is stopping, and publishes on no topic any more.
+    Close,
 }
 
 /// The subscriptions of one node or client, and those that its peers have registered with it.
@@ -60,6 +62,11 @@ impl Hub {
             tick_at: None,
             effects: Effects::new(),
         }
+    }
+
+    /// Returns the number of messages that found a peer's window full since the last call.
+    pub fn take_dropped(&mut self) -> usize {
+        std::mem::take(&mut self.audience.dropped)
     }
 
     fn needs_peers(&self) -> bool {
@@ -96,16 +103,23 @@ impl Hub {
                     self.interests.receive(now, &from, subject, at, Vec::new());
                 }
             }
+            Frame::LastPositions(positions) => {
+                for (subject, at) in positions {
+                    self.interests.receive_last(now, &from, &subject, at);
+                }
+            }
             Frame::Messages(subject, at, messages) => {
                 self.interests.receive(now, &from, subject, at, messages);
             }
             Frame::Probe(bytes) => effects.push_back(Effect::Send(from, Frame::Echo(bytes))),
             Frame::Echo(bytes) => self.audience.confirm(&from, bytes, effects),
-            Frame::Forward(number, subject @ Subject::Topic(..), message) => {
+            Frame::Forward(number, subject @ Subject::Topic(..), message)
+                if !self.audience.is_closing() =>
+            {
                 self.publish(&subject, vec![message]);
                 self.effects.push_back(Effect::Send(from, Frame::Forwarded(number)));
             }
-            // Only the node that has made a commit announces it.
+            // Only the node that has made a commit announces it, and a stopping node publishes nothing.
             Frame::Forward(..) => {}
             Frame::Forwarded(number) => self.forwards.confirm(number, effects),
         }
@@ -147,7 +161,7 @@ impl Machine for Hub {
             }
             Input::Frame(from, frame) => self.receive(now, from, frame),
             Input::Lost(node) => {
-                self.audience.lost(&node);
+                self.audience.lost(&node, &mut self.effects);
                 self.interests.lost(now, &node);
                 self.forwards.lost(&node, &mut self.effects);
             }
@@ -156,6 +170,7 @@ impl Machine for Hub {
                 self.interests.set_peers(now, &live, &mut self.effects);
                 self.forwards.send(now, &live, &mut self.effects);
             }
+            Input::Close => self.audience.close(&mut self.effects),
             Input::Read(states) => self.states.end_read(now, states, &mut self.effects),
         }
         self.settle(now);

@@ -6,7 +6,7 @@ use super::effect::{Effect, Effects, Update};
 use super::frame::{Frame, Payload, Position};
 use super::limits::{CONFIRM_WAIT, FRAME_ITEMS_MAX, RENEW_EVERY, TERM, TICK};
 use super::subject::Subject;
-use crate::id::NodeId;
+use crate::id::{Generation, NodeId};
 use crate::time::Instant;
 
 /// What has arrived from one node on one subject.
@@ -14,6 +14,8 @@ use crate::time::Instant;
 struct Progress {
     next: Position,
     heard_at: Instant,
+    /// Whether the node has declared that no message follows.
+    is_last: bool,
 }
 
 /// A subscription that has no snapshot yet.
@@ -28,8 +30,8 @@ struct Starting {
 pub(super) struct Interests {
     subjects: BTreeMap<Subject, BTreeMap<NodeId, Progress>>,
     starting: BTreeMap<Subject, Starting>,
-    /// The time of the next renewal at each live node.
-    peers: BTreeMap<NodeId, Instant>,
+    /// The generation of each live node, and the time of the next renewal there.
+    peers: BTreeMap<NodeId, (Generation, Instant)>,
     pub(super) updates: VecDeque<(Subject, Update)>,
 }
 
@@ -71,24 +73,28 @@ impl Interests {
     pub(super) fn set_peers(
         &mut self,
         now: Instant,
-        live: &BTreeSet<NodeId>,
+        live: &BTreeMap<NodeId, Generation>,
         effects: &mut Effects,
     ) {
-        let gone: Vec<_> = self.peers.keys().filter(|it| !live.contains(*it)).cloned().collect();
-        for node in gone {
+        let ended = self.peers.iter().filter(|(node, it)| live.get(*node) != Some(&it.0));
+        let ended: Vec<_> = ended.map(|(node, _)| node.clone()).collect();
+        for node in ended {
             self.peers.remove(&node);
-            self.forget(&node, |_| true);
-            self.lost(now, &node);
+            let is_gone = !live.contains_key(&node);
+            self.end_generation(&node, is_gone);
+            if is_gone {
+                self.lost(now, &node);
+            }
         }
         let mut new = Vec::new();
         for (subject, starting) in self.starting.iter_mut().filter(|(_, it)| it.awaited.is_none()) {
-            starting.awaited = Some(live.clone());
+            starting.awaited = Some(live.keys().cloned().collect());
             new.push(subject.clone());
         }
-        for node in live {
-            let subjects: Vec<Subject> = if self.peers.get(node).is_none_or(|at| *at <= now) {
-                self.peers.insert(node.clone(), now + RENEW_EVERY);
-                self.forget(node, |it| it.is_some_and(|it| it.heard_at + TERM <= now));
+        for (node, generation) in live {
+            let subjects: Vec<Subject> = if self.peers.get(node).is_none_or(|(_, at)| *at <= now) {
+                self.peers.insert(node.clone(), (*generation, now + RENEW_EVERY));
+                self.forget_if_silent(now, node);
                 self.subjects.keys().cloned().collect()
             } else {
                 new.clone()
@@ -100,10 +106,38 @@ impl Interests {
         self.begin(now);
     }
 
-    /// Gives up on a node, whose last messages may be lost.
-    fn forget(&mut self, node: &NodeId, is_over: impl Fn(Option<&Progress>) -> bool) {
+    /// Reports a gap for a node that has left or restarted, unless its last position has arrived.
+    fn end_generation(&mut self, node: &NodeId, is_gone: bool) {
         for (subject, nodes) in &mut self.subjects {
-            if is_over(nodes.get(node)) {
+            let is_whole = nodes.get_mut(node).is_some_and(|it| std::mem::take(&mut it.is_last));
+            // After a restart, the position may already be that of the new process.
+            if is_gone {
+                nodes.remove(node);
+            }
+            if !is_whole && !self.starting.contains_key(subject) {
+                self.updates.push_back(reset(subject, 0));
+            }
+        }
+    }
+
+    /// Takes the position after a stopping node's last message.
+    pub(super) fn receive_last(
+        &mut self,
+        now: Instant,
+        node: &NodeId,
+        subject: &Subject,
+        at: Position,
+    ) {
+        self.receive(now, node, subject.clone(), at, Vec::new());
+        if let Some(progress) = self.subjects.get_mut(subject).and_then(|it| it.get_mut(node)) {
+            progress.is_last = progress.next == at;
+        }
+    }
+
+    /// Gives up on a node, whose last messages may be lost.
+    fn forget_if_silent(&mut self, now: Instant, node: &NodeId) {
+        for (subject, nodes) in &mut self.subjects {
+            if nodes.get(node).is_some_and(|it| it.heard_at + TERM <= now) {
                 nodes.remove(node);
                 if !self.starting.contains_key(subject) {
                     self.updates.push_back(reset(subject, 0));
@@ -126,7 +160,7 @@ impl Interests {
 
     /// Renews early, because the answer shows whether messages were lost.
     pub(super) fn lost(&mut self, now: Instant, node: &NodeId) {
-        if let Some(renew_at) = self.peers.get_mut(node) {
+        if let Some((_, renew_at)) = self.peers.get_mut(node) {
             *renew_at = (*renew_at).min(now + TICK);
         }
         for awaited in self.starting.values_mut().filter_map(|it| it.awaited.as_mut()) {
@@ -150,7 +184,7 @@ impl Interests {
             return;
         }
         let next = Position { count: at.count.saturating_add(messages.len() as u64), ..at };
-        nodes.insert(node.clone(), Progress { next, heard_at: now });
+        nodes.insert(node.clone(), Progress { next, heard_at: now, is_last: false });
         if let Some(starting) = self.starting.get_mut(&subject) {
             // Messages may still be arriving for an earlier subscription, so they confirm nothing.
             let awaited = starting.awaited.as_mut().filter(|_| messages.is_empty());
@@ -160,7 +194,7 @@ impl Interests {
             }
             return;
         }
-        if expected != Some(at) {
+        if expected != Some(at) && at.count > 0 {
             let comparable = expected.filter(|it| it.registration == at.registration);
             self.updates.push_back(reset(&subject, comparable.map_or(0, |it| at.count - it.count)));
         }

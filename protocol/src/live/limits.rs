@@ -8,7 +8,10 @@ use crate::store::limits::STATE_BYTES_MAX;
 /// The maximum size of a subject's name. It fits the address of any actor.
 pub const SUBJECT_BYTES_MAX: usize = KEY_BYTES_MAX;
 
-/// The most subjects that one process subscribes to. Each costs every node about 1 KB.
+/// A process has room for this many tenants at their limits, so one cannot exhaust it.
+pub const TENANT_SHARES: usize = 4;
+
+/// The most subjects of one tenant that a process subscribes to. Each costs every node about 1 KB.
 pub const SUBJECTS_MAX: usize = 16_384;
 
 /// The most subscribers of one subject in one process. One batch wakes them all in a single turn.
@@ -23,10 +26,10 @@ pub const ANNOUNCEMENT_BYTES_MAX: usize = 2 * STATE_BYTES_MAX;
 /// What a message counts for in each queue besides its contents, so that empty ones are bounded too.
 pub const MESSAGE_OVERHEAD: usize = 64;
 
-/// The messages of topics that wait for the hub. A quarter of a backlog, so one burst overruns nobody.
+/// One tenant's messages that wait for the hub. A quarter of a backlog, so one burst overruns nobody.
 pub const PUBLISH_QUEUE_BYTES: usize = BACKLOG_BYTES / 4;
 
-/// The announcements that wait for the hub. It fits the states of several full commits.
+/// One tenant's announcements that wait for the hub. It fits the states of several full commits.
 pub const ANNOUNCE_QUEUE_BYTES: usize = 16 << 20;
 
 /// How far the subscribers of one subject may fall behind. It fits two of the largest announcements.
@@ -38,7 +41,8 @@ pub const FRAME_ITEMS_MAX: usize = 256;
 /// A frame ends with the message that takes it to this size, so it always fits into a parcel.
 pub const FRAME_BYTES: usize = 256 << 10;
 
-/// The unconfirmed bytes for one peer. The rest of its queue stays free for calls to actors.
+/// One tenant's unconfirmed bytes for one peer. All tenants together get twice as much, so most of the
+/// peer's queue stays free for calls to actors.
 pub const WINDOW_BYTES: u64 = PARCEL_QUEUE_BYTES_MAX as u64 / 8;
 
 /// A peer confirms after this many bytes, so a steady flow never fills the window.
@@ -52,6 +56,9 @@ pub const CLIENT_PEERS_FRESH_FOR: Duration = Duration::from_secs(2);
 
 /// How long a new subscription waits for a silent node. It covers two polls for parcels.
 pub const CONFIRM_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a stopping node waits for its last messages to arrive. A dead peer delays it by this much.
+pub const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// How often subscriptions are renewed. Between unlinked nodes, each renewal writes to the store.
 pub const RENEW_EVERY: Duration = Duration::from_secs(10);

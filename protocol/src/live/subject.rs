@@ -1,5 +1,6 @@
 //! The names of the things that a process can subscribe to.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,21 @@ impl Subject {
     pub fn state_key(&self) -> Option<StateKey> {
         let Self::Actor(tenant, key) = self else { return None };
         Some(StateKey { tenant: tenant.clone(), key: key.clone() })
+    }
+
+    /// Returns the tenant whose limits apply. The output of all jobs counts as one more tenant.
+    pub fn tenant(&self) -> Option<Tenant> {
+        let (Self::Topic(tenant, _) | Self::Actor(tenant, _)) = self else { return None };
+        Some(tenant.clone())
+    }
+
+    /// Returns a short hash if this is a topic, so that any number of topics fit into a bounded set.
+    pub fn topic_hash(&self) -> Option<u16> {
+        matches!(self, Self::Topic(..)).then(|| {
+            let mut hasher = DefaultHasher::new();
+            self.hash(&mut hasher);
+            hasher.finish() as u16
+        })
     }
 
     /// Checks the name.

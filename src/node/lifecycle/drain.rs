@@ -234,11 +234,16 @@ impl End {
             }
             Step::StopWorkers => Self::nothing(step),
             Step::StopKeeper => match self.lease_keeper.take() {
-                Some(keeper) => async move {
-                    keeper.stop().await;
-                    Input::Answered(Answer::Done(step))
+                Some(keeper) => {
+                    let live = it.live.clone();
+                    async move {
+                        keeper.stop().await;
+                        // Subscribers need the last positions before they see the lease end.
+                        live.close().await;
+                        Input::Answered(Answer::Done(step))
+                    }
+                    .boxed_local()
                 }
-                .boxed_local(),
                 None => Self::nothing(step),
             },
             // A mesh that hears of no leave finds out by probing.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::id::{NodeId, Tenant};
+use crate::id::{Generation, NodeId, Tenant};
 use crate::live::effect::{Effect, Update};
 use crate::live::frame::{Change, Frame, Payload, Position};
 use crate::live::hub::{Hub, Input};
@@ -27,7 +27,7 @@ fn topic() -> Subject {
 }
 
 fn peers(names: &[&str]) -> Input {
-    Input::Peers(names.iter().copied().map(node).collect())
+    Input::Peers(names.iter().map(|name| (node(name), Generation(1))).collect())
 }
 
 fn position(registration: u64, count: u64) -> Frame {
@@ -46,6 +46,10 @@ fn reset(missed: u64) -> Effect {
     Effect::Deliver(topic(), Update::Reset(missed, vec![Payload::default()]))
 }
 
+fn message(subject: Subject) -> Input {
+    Input::Publish(subject, vec![Payload::default()])
+}
+
 fn step(hub: &mut Hub, at: Duration, input: Input) -> Vec<Effect> {
     hub.handle(Instant::ZERO + at, input);
     std::iter::from_fn(|| hub.poll_effect()).collect()
@@ -54,7 +58,8 @@ fn step(hub: &mut Hub, at: Duration, input: Input) -> Vec<Effect> {
 #[test]
 fn hub_without_subscribers_does_nothing() {
     let hub = &mut Hub::new(0);
-    assert_eq!(step(hub, START, Input::Publish(topic(), vec![Payload::default()])), []);
+    assert_eq!(step(hub, START, message(topic())), [Effect::Used(topic().topic_hash().unwrap())]);
+    assert_eq!(step(hub, START, message(topic())), []);
     assert_eq!(step(hub, START, Input::Lost(node("b"))), []);
     assert_eq!(hub.poll_timeout(), None);
 }
@@ -69,7 +74,7 @@ fn renewal_reveals_a_lost_last_message_a_restart_and_a_silent_node() {
     assert_eq!(step(hub, RENEW_EVERY, peers(&["b"])), [renewal()]);
     assert_eq!(step(hub, RENEW_EVERY, from_b(position(1, 0))), []);
     assert_eq!(step(hub, RENEW_EVERY, from_b(position(1, 3))), [reset(3)]);
-    assert_eq!(step(hub, RENEW_EVERY, from_b(position(1 << 60, 0))), [reset(0)]);
+    assert_eq!(step(hub, RENEW_EVERY, from_b(position(1 << 60, 1))), [reset(0)]);
     assert_eq!(step(hub, RENEW_EVERY + TERM, peers(&["b"])), [renewal(), reset(0)]);
 }
 
@@ -92,6 +97,72 @@ fn stalled_peer_gets_one_window_and_later_the_count() {
     assert_eq!(sent.count(), WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
     let Some(&Effect::Send(_, Frame::Probe(bytes))) = effects.last() else { panic!("no probe") };
     assert_eq!(step(hub, START, from_b(Frame::Echo(bytes))), [to_b(position(1, 40))]);
+}
+
+/// Passes the frames among `effects` to `hub`. Both ends know each other as `b`.
+fn pass(effects: Vec<Effect>, hub: &mut Hub) -> Vec<Effect> {
+    let mut results = Vec::new();
+    for effect in effects {
+        if let Effect::Send(_, frame) = effect {
+            results.extend(step(hub, START, from_b(frame)));
+        }
+    }
+    results
+}
+
+fn subscribed() -> Hub {
+    let mut hub = Hub::new(0);
+    step(&mut hub, START, Input::Subscribe(topic()));
+    assert_eq!(step(&mut hub, START, peers(&[])), [reset(0)]);
+    hub
+}
+
+fn foreign_topic() -> Subject {
+    Subject::Topic(Tenant::new("acme").unwrap(), "news".into())
+}
+
+#[test]
+fn joining_node_causes_a_gap_only_if_it_has_published_on_the_topic() {
+    for (published, expected) in [(foreign_topic(), vec![]), (topic(), vec![reset(0)])] {
+        let (hub, newcomer) = (&mut subscribed(), &mut Hub::new(0));
+        step(newcomer, START, message(published));
+        let answer = pass(step(hub, START, peers(&["b"])), newcomer);
+        assert_eq!(pass(answer, hub), expected);
+    }
+}
+
+#[test]
+fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
+    for (is_graceful, loses_last) in [(true, false), (true, true), (false, false)] {
+        for next in [peers(&[]), Input::Peers([(node("b"), Generation(2))].into())] {
+            let (hub, leaver) = (&mut subscribed(), &mut Hub::new(0));
+            let answer = pass(step(hub, START, peers(&["b"])), leaver);
+            pass(answer, hub);
+            let last = step(leaver, START, message(topic()));
+            if !loses_last {
+                pass(last, hub);
+            }
+            if is_graceful {
+                let effects = pass(step(leaver, START, Input::Close), hub);
+                assert_eq!(effects.contains(&reset(1)), loses_last);
+                assert_eq!(pass(effects, leaver), [Effect::Closed]);
+            }
+            assert_eq!(step(hub, START, next).contains(&reset(0)), !is_graceful);
+        }
+    }
+}
+
+#[test]
+fn flood_leaves_room_in_the_window_for_another_tenant() {
+    let hub = &mut Hub::new(0);
+    step(hub, START, from_b(Frame::Subscribe(vec![topic(), foreign_topic()])));
+    for _ in 0..2 {
+        step(hub, START, Input::Publish(topic(), vec![Payload(vec![0; MESSAGE_BYTES_MAX]); 40]));
+        assert_eq!(hub.take_dropped(), 40 - WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
+        let effects = step(hub, START, message(foreign_topic()));
+        assert!(matches!(effects.last(), Some(Effect::Send(_, Frame::Messages(..)))));
+        step(hub, START, from_b(Frame::Echo(u64::MAX)));
+    }
 }
 
 #[test]

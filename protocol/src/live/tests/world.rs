@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_test_support::sized;
 
-use crate::id::{NodeId, Tenant};
+use crate::id::{Generation, NodeId, Tenant};
 use crate::live::backlog::{Backlog, Cursor};
 use crate::live::effect::{Effect, Update};
 use crate::live::frame::{Change, Frame, Payload};
@@ -75,6 +75,7 @@ struct Node {
     process: usize,
     backlogs: BTreeMap<Subject, Backlog<Payload>>,
     wanted: BTreeSet<Subject>,
+    used: BTreeSet<u16>,
     subscribers: Vec<Subscriber>,
     cut_off_until: Instant,
 }
@@ -86,6 +87,7 @@ impl Node {
             process,
             backlogs: BTreeMap::new(),
             wanted: BTreeSet::new(),
+            used: BTreeSet::new(),
             subscribers: Vec::new(),
             cut_off_until: Instant::ZERO,
         }
@@ -158,8 +160,11 @@ impl World {
                 }
                 Effect::Wanted(subject, true) => assert!(self.nodes[me].wanted.insert(subject)),
                 Effect::Wanted(subject, false) => assert!(self.nodes[me].wanted.remove(&subject)),
+                Effect::Used(hash) => assert!(self.nodes[me].used.insert(hash)),
+                Effect::Closed => unreachable!("nodes only crash"),
                 Effect::FindPeers => {
-                    let peers = (0..NODES).filter(|it| *it != me).map(name).collect();
+                    let peer = |it: usize| (name(it), Generation(self.nodes[it].process as u64));
+                    let peers = (0..NODES).filter(|it| *it != me).map(peer).collect();
                     self.send(me, me, Some(Input::Peers(peers)));
                 }
                 Effect::Read(_) => self.send(me, me, None),
@@ -251,7 +256,8 @@ impl World {
 
     fn publish(&mut self, me: usize, subject: Subject, bytes: Vec<u8>) {
         let node = &self.nodes[me];
-        if node.wanted.contains(&subject) || node.backlogs.contains_key(&subject) {
+        let is_first = subject.topic_hash().is_some_and(|it| !node.used.contains(&it));
+        if is_first || node.wanted.contains(&subject) || node.backlogs.contains_key(&subject) {
             self.input(me, Input::Publish(subject, vec![Payload(bytes)]));
         }
     }

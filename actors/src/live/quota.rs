@@ -1,0 +1,51 @@
+//! A limit that each tenant has to itself, within a larger one for the process.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use meshwork_protocol::id::Tenant;
+use meshwork_protocol::live::limits::TENANT_SHARES;
+use meshwork_protocol::live::subject::Subject;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A part of a [`Quota`], which is returned on drop.
+pub(super) type Room = [OwnedSemaphorePermit; 2];
+
+pub(super) struct Quota {
+    per_tenant: usize,
+    tenants: Mutex<HashMap<Option<Tenant>, Arc<Semaphore>>>,
+    all: Arc<Semaphore>,
+}
+
+impl Quota {
+    pub(super) fn new(per_tenant: usize) -> Self {
+        let all = Arc::new(Semaphore::new(TENANT_SHARES * per_tenant));
+        Self { per_tenant, tenants: Mutex::default(), all }
+    }
+
+    fn share(&self, subject: &Subject) -> Arc<Semaphore> {
+        let tenant = subject.tenant();
+        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(share) = tenants.get(&tenant) {
+            return share.clone();
+        }
+        // Idle tenants are removed before the table grows.
+        if tenants.len() == tenants.capacity() {
+            tenants.retain(|_, share| Arc::strong_count(share) > 1);
+        }
+        let share = Arc::new(Semaphore::new(self.per_tenant));
+        tenants.insert(tenant, share.clone());
+        share
+    }
+
+    pub(super) fn try_take(&self, subject: &Subject, amount: u32) -> Option<Room> {
+        let own = self.share(subject).try_acquire_many_owned(amount).ok()?;
+        Some([own, self.all.clone().try_acquire_many_owned(amount).ok()?])
+    }
+
+    /// Waits for room, in the order of the calls.
+    pub(super) async fn take(&self, subject: &Subject, amount: u32) -> Option<Room> {
+        let own = self.share(subject).acquire_many_owned(amount).await.ok()?;
+        Some([own, self.all.clone().acquire_many_owned(amount).await.ok()?])
+    }
+}
