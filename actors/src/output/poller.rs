@@ -101,7 +101,7 @@ impl Task {
                     self.serve(batch).await
                 }
                 () = sleep_until(polled_at + pause), if !self.jobs.is_empty() => {
-                    (pause, polled_at) = ((2 * pause).min(POLL_PAUSES.1), Instant::now());
+                    (pause, polled_at) = ((pause * 2).min(POLL_PAUSES.1), Instant::now());
                     self.next_turn()
                 }
             };
