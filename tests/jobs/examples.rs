@@ -15,6 +15,11 @@ fn each_order_is_shipped_or_refunded_once() {
 }
 
 #[test]
+fn the_auction_survives_its_owner() {
+    assert_ends_with("auction", &["--check"], "the same winner and the complete output.\n");
+}
+
+#[test]
 fn the_bank_keeps_its_total() {
     assert_ends_with("bank", &[], "the total is still 10000\n");
 }

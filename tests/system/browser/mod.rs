@@ -1,6 +1,7 @@
 //! The dashboard in headless Chromium. Screenshots are kept in `target/tmp/screenshots`.
 
 mod access;
+mod auction;
 mod controls;
 mod crowd;
 mod hostile;

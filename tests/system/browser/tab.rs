@@ -48,6 +48,24 @@ pub(crate) struct Tab {
     _turn: MutexGuard<'static, ()>,
 }
 
+async fn complaints_of(page: &Page) -> LocalBoxStream<'static, String> {
+    let thrown = page.event_listener::<EventExceptionThrown>().await.unwrap();
+    let printed = page.event_listener::<EventConsoleApiCalled>().await.unwrap();
+    let logged = page.event_listener::<EventEntryAdded>().await.unwrap();
+    let requests = page.event_listener::<EventRequestWillBeSent>().await.unwrap();
+    // Chromium loads the icon of its own date picker from a `data:` URL, which has no host.
+    let is_foreign = |url: &String| {
+        std::future::ready(!url.starts_with("http://127.0.0.1:") && !url.starts_with("data:"))
+    };
+    let complaints = select_all([
+        thrown.map(|it| format!("{:?}", it.exception_details)).boxed_local(),
+        printed.map(|it| format!("{:?}", it.args)).boxed_local(),
+        logged.map(|it| it.entry.text.clone()).boxed_local(),
+        requests.map(|it| it.request.url.clone()).filter(is_foreign).boxed_local(),
+    ]);
+    complaints.boxed_local()
+}
+
 impl Tab {
     pub(crate) async fn new() -> Self {
         let (turn, profile) = (ONE_AT_A_TIME.lock().await, tempfile::tempdir().unwrap());
@@ -64,29 +82,31 @@ impl Tab {
         tokio::spawn(handler.count());
         let page = browser.new_page("about:blank").await.unwrap();
         page.evaluate_on_new_document(WHOLE_SEARCHES).await.unwrap();
-        let thrown = page.event_listener::<EventExceptionThrown>().await.unwrap();
-        let printed = page.event_listener::<EventConsoleApiCalled>().await.unwrap();
-        let logged = page.event_listener::<EventEntryAdded>().await.unwrap();
-        let requests = page.event_listener::<EventRequestWillBeSent>().await.unwrap();
-        // Chromium loads the icon of its own date picker from a `data:` URL, which has no host.
-        let is_foreign = |url: &String| {
-            std::future::ready(!url.starts_with("http://127.0.0.1:") && !url.starts_with("data:"))
-        };
-        let complaints = select_all([
-            thrown.map(|it| format!("{:?}", it.exception_details)).boxed_local(),
-            printed.map(|it| format!("{:?}", it.args)).boxed_local(),
-            logged.map(|it| it.entry.text.clone()).boxed_local(),
-            requests.map(|it| it.request.url.clone()).filter(is_foreign).boxed_local(),
-        ]);
+        let complaints = complaints_of(&page).await;
         let tab = Self {
             browser,
             page,
-            complaints: RefCell::new(complaints.boxed_local()),
+            complaints: RefCell::new(complaints),
             _profile: profile,
             _turn: turn,
         };
         tab.resize(1_440, 900).await;
         tab
+    }
+
+    /// Opens a second, empty page for [`swap`](Self::swap). Its complaints count too.
+    pub(crate) async fn another_page(&self) -> Page {
+        let page = self.browser.new_page("about:blank").await.unwrap();
+        let added = complaints_of(&page).await;
+        let earlier = self.complaints.replace(futures_util::stream::empty().boxed_local());
+        *self.complaints.borrow_mut() = select_all([earlier, added]).boxed_local();
+        page
+    }
+
+    /// Exchanges the page that this tab controls with `other`. Both stay open.
+    pub(crate) async fn swap(&mut self, other: &mut Page) {
+        std::mem::swap(&mut self.page, other);
+        self.page.bring_to_front().await.unwrap();
     }
 
     pub(crate) async fn open(&self, url: &str) {

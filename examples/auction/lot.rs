@@ -1,0 +1,150 @@
+//! The durable actor that takes the bids, and the flow that settles the sale.
+
+use std::time::{Duration, SystemTime};
+
+use actix_rt::time::sleep;
+use meshwork::prelude::*;
+use meshwork::{DurableActor, DurableContext, Handles, JobId, MeshBuilder};
+use serde::{Deserialize, Serialize};
+
+/// The lowest price at which the lot is sold. Lower bids do not start the timer.
+pub(crate) const RESERVE: u32 = 100;
+const CLOSE_AFTER: Duration = Duration::from_secs(6);
+/// Each commit stores and streams the whole state, so it keeps only the latest bids.
+const BIDS_KEPT: usize = 6;
+const NAME_CHARS_MAX: usize = 24;
+
+pub(crate) fn register(node: MeshBuilder) -> MeshBuilder {
+    node.actor::<Lot, Open>().actor::<Lot, Bid>().actor::<Lot, Close>().job(settle)
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Lot {
+    /// The latest bids, highest first.
+    pub(crate) bids: Vec<Bid>,
+    closes_at_ms: Option<u64>,
+    /// The flow that settles the sale, once the auction has closed.
+    pub(crate) settlement: Option<JobId>,
+    /// The node that last changed the state.
+    host: String,
+}
+
+impl DurableActor for Lot {
+    const NAME: &'static str = "lot";
+}
+
+/// Starts an auction, unless one is running. The reply is the actor's node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Open;
+
+impl Job for Open {
+    const NAME: &'static str = "open";
+    type Output = String;
+}
+
+impl Handles<Open> for Lot {
+    async fn handle(&mut self, _: Open, cx: &mut DurableContext<Self>) -> Result<String, JobError> {
+        if self.settlement.is_some() {
+            *self = Self::default();
+        }
+        self.host = cx.job().node().to_string();
+        Ok(self.host.clone())
+    }
+}
+
+/// The reply is the reason for a refusal, if any.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Bid {
+    pub(crate) bidder: String,
+    pub(crate) euros: u32,
+}
+
+impl Job for Bid {
+    const NAME: &'static str = "bid";
+    type Output = Option<String>;
+}
+
+impl Handles<Bid> for Lot {
+    async fn handle(
+        &mut self,
+        bid: Bid,
+        cx: &mut DurableContext<Self>,
+    ) -> Result<Option<String>, JobError> {
+        let highest = self.bids.first().map_or(0, |it| it.euros);
+        if self.settlement.is_some() {
+            return Ok(Some("The auction has closed.".into()));
+        }
+        if bid.euros <= highest {
+            return Ok(Some(format!("Bid more than €{highest}.")));
+        }
+        if bid.bidder.trim().is_empty() || bid.bidder.chars().count() > NAME_CHARS_MAX {
+            return Ok(Some(format!("Enter a name of 1 to {NAME_CHARS_MAX} characters.")));
+        }
+        if bid.euros >= RESERVE {
+            // This replaces the timer of the previous bid.
+            cx.set_timer("close", CLOSE_AFTER, &Close)?;
+            let now = cx.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            self.closes_at_ms = Some((now + CLOSE_AFTER).as_millis() as u64);
+        }
+        self.bids.insert(0, bid);
+        self.bids.truncate(BIDS_KEPT);
+        self.host = cx.job().node().to_string();
+        Ok(None)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Close;
+
+impl Job for Close {
+    const NAME: &'static str = "close";
+    type Output = ();
+}
+
+impl Handles<Close> for Lot {
+    async fn handle(&mut self, _: Close, cx: &mut DurableContext<Self>) -> Result<(), JobError> {
+        let Some(winner) = self.bids.first() else { return Ok(()) };
+        // The flow and its id in the state are one commit, so a watcher can read its output at once.
+        let id = JobId::new();
+        cx.send(Enqueue::new(&Settle(winner.clone())).id(id))?;
+        self.settlement = Some(id);
+        self.host = cx.job().node().to_string();
+        Ok(())
+    }
+}
+
+/// Emits lines of text, and returns a summary.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Settle(Bid);
+
+impl Job for Settle {
+    const NAME: &'static str = "settle";
+    type Output = String;
+}
+
+async fn settle(Settle(Bid { bidder, euros }): Settle, cx: JobContext) -> Result<String, JobError> {
+    cx.step("charge", async {
+        work(&cx, &format!("Charging {bidder} €{euros}")).await?;
+        work(&cx, "Payment received").await
+    })
+    .await?;
+    cx.step("ship", async {
+        work(&cx, "Booking a courier").await?;
+        // The retry replaces the lines of this step, and does not repeat those of the previous one.
+        if cx.attempt() == 1 {
+            work(&cx, "No answer; retrying").await?;
+            return Err(JobError::retry("the courier did not answer"));
+        }
+        work(&cx, "Pickup confirmed").await
+    })
+    .await?;
+    cx.step("pay", work(&cx, "Paying the seller")).await?;
+    Ok(format!("The vase is on its way to {bidder}."))
+}
+
+/// Emits a line, and pretends to call another service.
+async fn work(cx: &JobContext, line: &str) -> Result<(), JobError> {
+    cx.emit(line).await?;
+    sleep(Duration::from_millis(300)).await;
+    Ok(())
+}
