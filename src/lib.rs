@@ -42,6 +42,7 @@
 //! | Enqueue and run jobs | [`jobs`], [`handlers`], [`limits`], [`sql`] |
 //! | Write a process with steps and waits | [`flows`] |
 //! | Keep a state per key | [`durable_actors`] |
+//! | Stream output, watch actors and publish to topics | [`live`] |
 //! | Test your code | [`testing`] |
 //! | Configure a node | [`setup`], [`stores`], [`encryption`] |
 //! | Operate a mesh | [`admin`], [`monitoring`], [`membership`] |
@@ -165,6 +166,8 @@ mod job_pages {
     struct Flows;
     #[doc = include_str!("../docs/jobs/long-flows.md")]
     struct LongFlows;
+    #[doc = include_str!("../docs/jobs/output.md")]
+    struct Output;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../docs/jobs/client.md")]
     struct Client;
@@ -172,6 +175,8 @@ mod job_pages {
     struct DurableActors;
     #[doc = include_str!("../docs/jobs/singletons.md")]
     struct Singletons;
+    #[doc = include_str!("../docs/jobs/live.md")]
+    struct Live;
     #[doc = include_str!("../docs/operating/actors.md")]
     struct ManagingActors;
     #[doc = include_str!("../docs/jobs/tenants.md")]
@@ -224,6 +229,7 @@ mod durable;
 mod follow;
 mod handler;
 mod links;
+pub mod live;
 #[cfg(feature = "logs")]
 pub mod logs;
 #[cfg(feature = "metrics")]

@@ -16,7 +16,9 @@ pub mod admin;
 pub mod courier;
 pub mod durable;
 pub mod jobs;
+pub mod live;
 pub mod membership;
+pub mod output;
 #[cfg(target_os = "linux")]
 pub mod passes;
 pub mod platform;

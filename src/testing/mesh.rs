@@ -28,6 +28,7 @@ use crate::outcome::Outcome;
 use crate::testing::context::ContextBuilder;
 use crate::testing::driver::Driver;
 use crate::testing::runtime::like_a_node;
+use crate::wiring::live::TEST_LEASE;
 use crate::wiring::placement::Placement;
 
 /// A node for tests, with manual job execution and a simulated clock.
@@ -141,7 +142,7 @@ impl TestMesh {
         let (mesh, mut runners) = builder.launch_on_own_thread().await?;
         runners.extensions =
             runners.extensions.with(StepStore::of(mesh.store())).with(TestClock(now_ms.clone()));
-        let node = NodeId::new("TestMesh::drain").expect("a name");
+        let node = NodeId::new(TEST_LEASE).expect("a name");
         let register = Register {
             node: node.clone(),
             at_least: Generation(1),
@@ -170,7 +171,8 @@ impl TestMesh {
     /// # Panics
     /// Panics if the node has been shut down.
     pub async fn client(&self) -> Client {
-        let client = Client::connect(Store::shared(self.mesh().store().clone())).await;
+        let store = Store::shared(self.mesh().store().clone());
+        let client = Client::of_node(store, self.mesh().live().clone()).await;
         client.expect("the TestMesh's store failed; was its node shut down?")
     }
 

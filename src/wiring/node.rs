@@ -13,11 +13,13 @@ use meshwork_actors::jobs::messages::{
     ReadExclusions, ReadQuarantined,
 };
 use meshwork_actors::jobs::result_collector::ResultCollector;
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::membership::gossip_socket::Bound;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{Leave, ReadRoundTrips, SetKeyring};
 use meshwork_actors::membership::ring_keeper::RingKeeper;
+use meshwork_actors::output::appender::Appender;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::load_cell::LoadCell;
 use meshwork_actors::runtime::metrics::Metrics;
@@ -40,6 +42,7 @@ use crate::links::Links;
 use crate::wiring::courier;
 use crate::wiring::durable::{self, Durable};
 use crate::wiring::jobs::{self, Jobs};
+use crate::wiring::live;
 use crate::wiring::membership::{self, Membership};
 #[cfg(target_os = "linux")]
 use crate::wiring::passes::{self, PassParts, StopWorkers, WiredPasses};
@@ -100,6 +103,7 @@ pub(crate) struct Wired {
     pub(crate) ring_keeper: Addr<RingKeeper>,
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) enqueuer: Enqueuer,
+    pub(crate) live: Live,
     /// The store as the host of actors sees it.
     pub(crate) host_store: StoreRecipients,
     pub(crate) singletons: Recipient<CallSingleton>,
@@ -118,6 +122,7 @@ pub(crate) struct Wired {
 
 /// What the drain of a node asks, of its actors and of the store.
 pub(crate) struct DrainRecipients {
+    pub(crate) live: Live,
     pub(crate) close_stealer: Recipient<CloseStealer>,
     pub(crate) close_deque: Recipient<CloseDeque>,
     /// `TenantExecutor` and `ActorHost`.
@@ -186,6 +191,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         .transpose()?;
 
     let Parts { identity, metrics, store, links, deaths, reports, .. } = parts;
+    let (live, commands) = Live::channel(w.writes("LiveHub", &metrics));
     let shared = Shared {
         identity,
         metrics,
@@ -194,19 +200,22 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         table: Arc::default(),
         ring: Arc::new(ArcSwap::from_pointee(parts.ring)),
         connector: links.connector(),
+        live: live.clone(),
     };
     let transmit = links.datagrams(unstarted.membership.socket.addr().recipient());
     let steals = parts.setup.stealing;
     let membership = membership::Recipients::new(w, &unstarted, &transmit);
     let jobs = jobs::Recipients::new(w, &unstarted, &shared, &store, &transmit, steals);
-    let durable = durable::Recipients::new(w, &unstarted, &store);
+    let durable = durable::Recipients::new(w, &unstarted, &shared, &store);
     let host_store = durable.host.store.clone();
     let courier = courier::connect(w, &unstarted, &shared);
     let relay =
         courier::connect_relay(w, &unstarted, &shared, &store, parts.setup.notices.as_mut());
+    let hub = live::connect(w, &unstarted, &shared, &store, commands);
     let router = parts.singletons.connect(w, &unstarted, &shared, &store, arbiters);
     let register_again = w.recipient("Overseer", &unstarted.jobs.lease_keeper);
     let drain = DrainRecipients {
+        live: live.clone(),
         close_stealer: w.recipient("Drain", &unstarted.jobs.stealer),
         close_deque: w.recipient("Drain", &unstarted.jobs.deque),
         await_idle: [
@@ -269,6 +278,9 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     // The first handlers may begin before the start returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
+    let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());
+    arbiters.work.spawn(appends);
+    let extensions = extensions.with(live.clone()).with(appender);
     let (stop_sender, stop) = watch::channel(None);
     let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);
@@ -278,6 +290,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     }));
     running.push(unstarted.courier.start(&arbiters.work, &deaths, courier));
     running.push(unstarted.relay.start(&arbiters.work, &deaths, relay));
+    running.push(unstarted.live.start(&arbiters.work, &deaths, hub));
     let durable = Durable {
         unstarted: unstarted.durable,
         recipients: durable,
@@ -335,6 +348,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         ring_keeper,
         deque,
         enqueuer,
+        live,
         host_store,
         singletons,
         collector,

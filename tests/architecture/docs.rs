@@ -102,6 +102,7 @@ fn each_warning_links_to_an_entry_of_the_runbook_and_is_in_the_reference() {
     };
     let mut entries = BTreeMap::<String, BTreeSet<String>>::new();
     for (path, text) in texts(&["rs"]).into_iter().filter(|(path, _)| is_of_a_node(path)) {
+        let text = text.replace("compile_error!(", "");
         for call in text.replace("error!(", "warn!(").split("warn!(").skip(1) {
             let mut literals = call.split('"').skip(1).step_by(2);
             let (link, literal) = (literals.next().unwrap(), literals.next().unwrap_or_default());

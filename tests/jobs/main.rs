@@ -19,7 +19,9 @@ mod handlers;
 mod late;
 mod limits;
 mod linear;
+mod live;
 mod node;
+mod output;
 #[cfg(target_os = "linux")]
 mod passes;
 mod periodic;

@@ -64,7 +64,7 @@ pub(super) struct Outbound {
 struct Session {
     progress: RefCell<Progress>,
     is_closing: Cell<bool>,
-    opened_at: tokio::time::Instant,
+    opened_at: actix_rt::time::Instant,
 }
 
 impl Session {
@@ -85,7 +85,7 @@ impl Outbound {
             channel.send(&StealFrame::Parcels).await?;
             let (reader, writer) = channel.split();
             let progress = RefCell::new(Progress::new(Instant::ZERO));
-            let opened_at = tokio::time::Instant::now();
+            let opened_at = actix_rt::time::Instant::now();
             let session = Session { progress, is_closing: Cell::new(false), opened_at };
             tokio::select! {
                 biased;

@@ -156,7 +156,9 @@ fn stop_clock() -> std::sync::mpsc::Sender<()> {
     let (guard, dropped) = std::sync::mpsc::channel();
     tokio::time::pause();
     // A paused clock jumps to the next timer, except while a blocking task runs.
-    tokio::task::spawn_blocking(move || dropped.recv_timeout(std::time::Duration::from_secs(300)));
+    actix_rt::task::spawn_blocking(move || {
+        dropped.recv_timeout(std::time::Duration::from_secs(300))
+    });
     guard
 }
 

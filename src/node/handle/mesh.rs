@@ -20,6 +20,7 @@ use meshwork_actors::jobs::messages::{
     Await, AwaitWithin, JobDelivery, OutcomeError, PauseStarts, PauseStealer, ReadDepths,
     ReadQuarantined, ReadUnserved, SubscribeJobs,
 };
+use meshwork_actors::live::handle::Live;
 use meshwork_actors::membership::member_table::MemberTable;
 use meshwork_actors::membership::membership_store::MembershipStore;
 use meshwork_actors::membership::messages::{
@@ -27,6 +28,7 @@ use meshwork_actors::membership::messages::{
     SubscribeMembership,
 };
 use meshwork_actors::membership::ring_keeper::RingKeeper;
+use meshwork_actors::output::poller::Poller;
 use meshwork_actors::runtime::clock::Clock;
 use meshwork_actors::runtime::identity::Identity;
 use meshwork_actors::runtime::metrics::MetricsSnapshot;
@@ -156,6 +158,8 @@ pub(crate) struct Instruments {
 
 struct Handles {
     pause_starts: Recipient<PauseStarts>,
+    live: Live,
+    poller: Poller,
     pause_stealer: Recipient<PauseStealer>,
     singletons: Recipient<CallSingleton>,
     record: WiringRecord,
@@ -258,6 +262,8 @@ impl Mesh {
         let local = LocalNode { cancel: wired.collector.clone().recipient(), wake };
         let wired = Handles {
             pause_starts: wired.pause_starts,
+            live: wired.live,
+            poller: Poller::start(&store),
             pause_stealer: wired.pause_stealer,
             singletons: wired.singletons,
             record: wired.record,
@@ -366,6 +372,16 @@ impl Mesh {
 
     pub(crate) fn singleton_router(&self) -> &Recipient<CallSingleton> {
         &self.0.wired.singletons
+    }
+
+    /// Returns the untyped handle to this node's subscriptions.
+    #[doc(hidden)]
+    pub fn live(&self) -> &Live {
+        &self.0.wired.live
+    }
+
+    pub(crate) fn poller(&self) -> &Poller {
+        &self.0.wired.poller
     }
 
     pub(crate) fn enqueuer(&self) -> &Enqueuer {

@@ -2,6 +2,7 @@
 
 mod access;
 mod actors;
+mod auction;
 mod controls;
 mod crowd;
 mod deployment;
@@ -11,6 +12,7 @@ mod incidents;
 mod jobs;
 mod keyboard;
 mod loading;
+mod output;
 mod page;
 mod shop;
 mod tab;

@@ -18,6 +18,7 @@ mod idle;
 mod json;
 mod late_start;
 mod limits;
+mod live;
 mod live_upgrade;
 mod lost_replies;
 mod meshes;

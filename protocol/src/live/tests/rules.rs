@@ -1,0 +1,202 @@
+//! The exact effects of one hub.
+
+use std::time::Duration;
+
+use crate::id::{Generation, NodeId, Tenant};
+use crate::live::effect::{Effect, Update};
+use crate::live::frame::{Change, Frame, Payload, Position};
+use crate::live::hub::{Hub, Input};
+use crate::live::limits::{
+    CONFIRM_WAIT, FORWARD_WAIT, MESSAGE_BYTES_MAX, RENEW_EVERY, STATE_POLL_EVERY, TERM,
+    WINDOW_BYTES,
+};
+use crate::live::subject::Subject;
+use crate::machine::Machine;
+use crate::store::turns::State;
+use crate::time::Instant;
+use crate::wire::codec;
+
+const START: Duration = Duration::ZERO;
+
+fn node(name: &str) -> NodeId {
+    NodeId::new(name).unwrap()
+}
+
+fn topic() -> Subject {
+    Subject::Topic(Tenant::default_tenant(), "news".into())
+}
+
+fn peers(names: &[&str]) -> Input {
+    Input::Peers(names.iter().map(|name| (node(name), Generation(1))).collect())
+}
+
+fn position(registration: u64, count: u64) -> Frame {
+    Frame::Positions(vec![(topic(), Position { registration, count })])
+}
+
+fn from_b(frame: Frame) -> Input {
+    Input::Frame(node("b"), frame)
+}
+
+fn to_b(frame: Frame) -> Effect {
+    Effect::Send(node("b"), frame)
+}
+
+fn reset(missed: u64) -> Effect {
+    Effect::Deliver(topic(), Update::Reset(missed, vec![Payload::default()]))
+}
+
+fn message(subject: Subject) -> Input {
+    Input::Publish(subject, vec![Payload::default()])
+}
+
+fn step(hub: &mut Hub, at: Duration, input: Input) -> Vec<Effect> {
+    hub.handle(Instant::ZERO + at, input);
+    std::iter::from_fn(|| hub.poll_effect()).collect()
+}
+
+#[test]
+fn hub_without_subscribers_does_nothing() {
+    let hub = &mut Hub::new(0);
+    assert_eq!(step(hub, START, message(topic())), [Effect::Used(topic().topic_hash().unwrap())]);
+    assert_eq!(step(hub, START, message(topic())), []);
+    assert_eq!(step(hub, START, Input::Lost(node("b"))), []);
+    assert_eq!(hub.poll_timeout(), None);
+}
+
+#[test]
+fn renewal_reveals_a_lost_last_message_a_restart_and_a_silent_node() {
+    let (hub, renewal) = (&mut Hub::new(0), || to_b(Frame::Subscribe(vec![topic()])));
+    assert_eq!(step(hub, START, Input::Subscribe(topic())), [Effect::FindPeers]);
+    assert_eq!(step(hub, START, peers(&["b"])), [renewal()]);
+    assert_eq!(step(hub, START, from_b(position(1, 0))), [reset(0)]);
+    assert_eq!(step(hub, RENEW_EVERY / 2, peers(&["b"])), []);
+    assert_eq!(step(hub, RENEW_EVERY, peers(&["b"])), [renewal()]);
+    assert_eq!(step(hub, RENEW_EVERY, from_b(position(1, 0))), []);
+    assert_eq!(step(hub, RENEW_EVERY, from_b(position(1, 3))), [reset(3)]);
+    assert_eq!(step(hub, RENEW_EVERY, from_b(position(1 << 60, 1))), [reset(0)]);
+    assert_eq!(step(hub, RENEW_EVERY + TERM, peers(&["b"])), [renewal(), reset(0)]);
+}
+
+#[test]
+fn node_that_never_confirms_delays_the_snapshot_and_leaves_a_gap() {
+    let hub = &mut Hub::new(0);
+    step(hub, START, Input::Subscribe(topic()));
+    step(hub, START, peers(&["b"]));
+    assert_eq!(step(hub, CONFIRM_WAIT, peers(&["b"])), [reset(0)]);
+    assert_eq!(step(hub, CONFIRM_WAIT, peers(&[])), [reset(0)]);
+}
+
+#[test]
+fn stalled_peer_gets_one_window_and_later_the_count() {
+    let hub = &mut Hub::new(0);
+    step(hub, START, from_b(Frame::Subscribe(vec![topic()])));
+    let flood = vec![Payload(vec![0; MESSAGE_BYTES_MAX]); 40];
+    let effects = step(hub, START, Input::Publish(topic(), flood));
+    let sent = effects.iter().filter(|it| matches!(it, Effect::Send(_, Frame::Messages(..))));
+    assert_eq!(sent.count(), WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
+    let Some(&Effect::Send(_, Frame::Probe(bytes))) = effects.last() else { panic!("no probe") };
+    assert_eq!(step(hub, START, from_b(Frame::Echo(bytes))), [to_b(position(1, 40))]);
+}
+
+/// Passes the frames among `effects` to `hub`. Both ends know each other as `b`.
+fn pass(effects: Vec<Effect>, hub: &mut Hub) -> Vec<Effect> {
+    let mut results = Vec::new();
+    for effect in effects {
+        if let Effect::Send(_, frame) = effect {
+            results.extend(step(hub, START, from_b(frame)));
+        }
+    }
+    results
+}
+
+fn subscribed() -> Hub {
+    let mut hub = Hub::new(0);
+    step(&mut hub, START, Input::Subscribe(topic()));
+    assert_eq!(step(&mut hub, START, peers(&[])), [reset(0)]);
+    hub
+}
+
+fn foreign_topic() -> Subject {
+    Subject::Topic(Tenant::new("acme").unwrap(), "news".into())
+}
+
+#[test]
+fn joining_node_causes_a_gap_only_if_it_has_published_on_the_topic() {
+    for (published, expected) in [(foreign_topic(), vec![]), (topic(), vec![reset(0)])] {
+        let (hub, newcomer) = (&mut subscribed(), &mut Hub::new(0));
+        step(newcomer, START, message(published));
+        let answer = pass(step(hub, START, peers(&["b"])), newcomer);
+        assert_eq!(pass(answer, hub), expected);
+    }
+}
+
+#[test]
+fn leaving_or_restarting_node_causes_a_gap_only_if_messages_may_be_lost() {
+    for (is_graceful, loses_last) in [(true, false), (true, true), (false, false)] {
+        for next in [peers(&[]), Input::Peers([(node("b"), Generation(2))].into())] {
+            let (hub, leaver) = (&mut subscribed(), &mut Hub::new(0));
+            let answer = pass(step(hub, START, peers(&["b"])), leaver);
+            pass(answer, hub);
+            let last = step(leaver, START, message(topic()));
+            if !loses_last {
+                pass(last, hub);
+            }
+            if is_graceful {
+                let effects = pass(step(leaver, START, Input::Close), hub);
+                assert_eq!(effects.contains(&reset(1)), loses_last);
+                assert_eq!(pass(effects, leaver), [Effect::Closed]);
+            }
+            assert_eq!(step(hub, START, next).contains(&reset(0)), !is_graceful);
+        }
+    }
+}
+
+#[test]
+fn flood_leaves_room_in_the_window_for_another_tenant() {
+    let hub = &mut Hub::new(0);
+    step(hub, START, from_b(Frame::Subscribe(vec![topic(), foreign_topic()])));
+    for _ in 0..2 {
+        step(hub, START, Input::Publish(topic(), vec![Payload(vec![0; MESSAGE_BYTES_MAX]); 40]));
+        assert_eq!(hub.take_dropped(), 40 - WINDOW_BYTES as usize / MESSAGE_BYTES_MAX);
+        let effects = step(hub, START, message(foreign_topic()));
+        assert!(matches!(effects.last(), Some(Effect::Send(_, Frame::Messages(..)))));
+        step(hub, START, from_b(Frame::Echo(u64::MAX)));
+    }
+}
+
+#[test]
+fn client_keeps_its_node_until_that_fails() {
+    let hub = &mut Hub::new(0);
+    let forward = |hub: &mut Hub, number: u64, at: Duration| {
+        step(hub, at, Input::Forward(number, topic(), Payload::default()));
+        step(hub, at, peers(&["a", "b"]))
+    };
+    let frame = |number| Frame::Forward(number, topic(), Payload::default());
+    assert_eq!(forward(hub, 1, START), [to_b(frame(1))]);
+    assert_eq!(step(hub, START, from_b(Frame::Forwarded(1))), [Effect::Forwarded(1, true)]);
+    assert_eq!(forward(hub, 2, START), [to_b(frame(2))]);
+    assert_eq!(
+        forward(hub, 3, FORWARD_WAIT),
+        [Effect::Forwarded(2, false), Effect::Send(node("a"), frame(3))]
+    );
+}
+
+#[test]
+fn slow_poll_neither_delays_nor_undoes_a_change() {
+    let hub = &mut Hub::new(0);
+    let actor = || Subject::Actor(Tenant::default_tenant(), "a/b".into());
+    let state = |version: i64| State { version, record: Some(version.to_string().into()) };
+    step(hub, START, Input::Subscribe(actor()));
+    step(hub, START, peers(&[]));
+    step(hub, START, Input::Read(vec![state(1)]));
+    let at = STATE_POLL_EVERY;
+    hub.handle_timeout(Instant::ZERO + at);
+    assert!(matches!(step(hub, at, peers(&[]))[..], [Effect::FindPeers, Effect::Read(_)]));
+    let change = Payload(codec::encode(&Change { from: 1, to: state(3) }));
+    let event = Effect::Deliver(actor(), Update::Events(vec![Payload(b"3".to_vec())]));
+    assert_eq!(step(hub, at, Input::Publish(actor(), vec![change])), [event]);
+    assert_eq!(step(hub, at, Input::Read(vec![state(1)])), []);
+    hub.handle_timeout(Instant::ZERO + 2 * at);
+    assert!(matches!(step(hub, 2 * at, peers(&[]))[..], [Effect::FindPeers, Effect::Read(_)]));
+}

@@ -1,0 +1,46 @@
+//! Connects the hub of subscriptions.
+
+use std::collections::BTreeMap;
+
+use meshwork_actors::live::handle::Commands;
+use meshwork_actors::live::hub::{FindPeers, LiveHub, Recipients};
+use meshwork_actors::runtime::fair::FairContext;
+use meshwork_actors::store::messages::StoreHandle;
+use meshwork_protocol::id::{Generation, NodeId};
+
+use crate::wiring::record::{STORE, Wiring};
+use crate::wiring::shared::Shared;
+use crate::wiring::unstarted::UnstartedNode;
+
+const HUB: &str = "LiveHub";
+
+/// The name of the lease under which `TestMesh` claims jobs. No hub answers to it.
+pub(crate) const TEST_LEASE: &str = "TestMesh::drain";
+
+/// Returns the function that builds the hub on its arbiter.
+pub(super) fn connect(
+    w: &mut Wiring,
+    to: &UnstartedNode,
+    shared: &Shared,
+    store: &StoreHandle,
+    commands: Commands,
+) -> impl FnOnce(&mut FairContext<LiveHub>) -> LiveHub + Send + use<> {
+    let (identity, table) = (w.reads(HUB, &shared.identity), w.reads(HUB, &shared.table));
+    let recipients = Recipients {
+        dispatch: w.recipient(HUB, &to.courier),
+        read: w.given(HUB, STORE, &store.read_actors),
+    };
+    move |_| {
+        let find_peers: FindPeers = Box::new(move || {
+            let mut peers: BTreeMap<NodeId, Generation> =
+                table.load().present().map(|it| (it.id.clone(), it.generation)).collect();
+            for (node, unlinked) in identity.links().unlinked() {
+                let known = peers.entry(node.clone()).or_insert(unlinked.generation);
+                *known = unlinked.generation.max(*known);
+            }
+            peers.retain(|node, _| *node != identity.node && node.as_str() != TEST_LEASE);
+            Box::pin(std::future::ready(peers))
+        });
+        LiveHub::new(commands, find_peers, recipients)
+    }
+}
