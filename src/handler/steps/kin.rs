@@ -132,7 +132,17 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
             }
             AttemptEnd::Permanent(error)
         }
+        Ok(_) => end,
         // A failed read must not repeat a handler that has succeeded.
-        Ok(_) | Err(_) => end,
+        Err(error) => {
+            tracing::warn!(
+                job = %cx.id(),
+                %error,
+                runbook = "docs/RUNBOOK.md#unchecked-result",
+                "failed to check whether a job is a child; JSON turns a `Some` in its result into \
+                 `None`, which a parent would read",
+            );
+            end
+        }
     }
 }
