@@ -53,6 +53,13 @@ pub enum FailureKind {
     Permanent,
 }
 
+/// The time of a failed step's work, for operators. Its batch may be stored much later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WorkTime {
+    pub(super) ended_ms: u64,
+    pub(super) ran_ms: u64,
+}
+
 /// One entry of the log. Its JSON form is a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -62,7 +69,13 @@ pub(super) enum Note {
     /// The handler got the result of this step.
     Passed(Arc<str>),
     /// The handler got this error.
-    Failed { step: Arc<str>, failure: Failure, is_mistake: bool },
+    Failed {
+        step: Arc<str>,
+        failure: Failure,
+        is_mistake: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        work: Option<WorkTime>,
+    },
     /// The handler went on to the work of `step` after the setback of the step `after`.
     Followed { after: Arc<str>, step: Arc<str> },
     /// The first step inside this one is about to begin.
@@ -92,6 +105,7 @@ pub(super) struct StoredFailure {
     pub(super) position: usize,
     pub(super) failure: Failure,
     pub(super) is_mistake: bool,
+    work: Option<WorkTime>,
     /// Whether an attempt has failed since.
     pub(super) is_stale: bool,
 }
@@ -142,9 +156,9 @@ impl History {
         match note {
             Note::Version(_) => {}
             Note::Passed(step) => _ = self.ranks.insert(step, rank),
-            Note::Failed { step, failure, is_mistake } => {
+            Note::Failed { step, failure, is_mistake, work } => {
                 let failure =
-                    StoredFailure { rank, position, failure, is_mistake, is_stale: false };
+                    StoredFailure { rank, position, failure, is_mistake, work, is_stale: false };
                 self.failures.entry(step).or_default().push_back(failure);
             }
             Note::Followed { after, step } => _ = self.followers.insert(after, step),
@@ -204,6 +218,13 @@ impl Unsent {
         self.notes.last_mut().into_iter().for_each(|(_, is_urgent)| *is_urgent = true);
     }
 
+    /// Adds a time to the last note, if that is a failure.
+    pub(super) fn time_failure(&mut self, time: WorkTime) {
+        if let Some((Note::Failed { work, .. }, _)) = self.notes.last_mut() {
+            *work = Some(time);
+        }
+    }
+
     /// Drops the unsent failures of a step, and returns their number.
     pub(super) fn withdraw(&mut self, name: &str) -> usize {
         let before = self.notes.len();
@@ -236,7 +257,7 @@ impl Unsent {
 /// Returns the steps as users see them. The batches of notes are replaced by the handled failures, and
 /// by the steps with a compensation that began and did not finish.
 pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
-    positioned(steps).into_iter().map(|(_, step)| step).collect()
+    positioned(steps).into_iter().map(|(_, step, _)| step).collect()
 }
 
 /// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
@@ -252,32 +273,43 @@ pub(super) struct Placed {
     pub(super) position: usize,
     /// The position of its [`rewind_point`], which may be beyond the last step.
     pub(super) rewinds_from: usize,
+    /// The time of a handled failure.
+    pub(super) work: Option<WorkTime>,
 }
 
 pub(super) fn placed(steps: &[StepRecord]) -> Vec<Placed> {
     let enclosures = History::of(steps).enclosures;
-    let place = |(position, step): (usize, StepRecord)| {
+    let place = |(position, step, work): (usize, StepRecord, _)| {
         // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
         let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
         let inner = enclosures.get(&step.name).copied().unwrap_or(usize::MAX);
-        Placed { step, position, rewinds_from: inner.min(position + usize::from(is_unfinished)) }
+        Placed {
+            step,
+            position,
+            rewinds_from: inner.min(position + usize::from(is_unfinished)),
+            work,
+        }
     };
     positioned(steps).into_iter().map(place).collect()
 }
 
-fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord)> {
+fn positioned(steps: &[StepRecord]) -> Vec<(usize, StepRecord, Option<WorkTime>)> {
     let History { failures, unfinished, .. } = History::of(steps);
-    let failed = |name: &Arc<str>, position: usize, error: &str| {
+    let failed = |name: &Arc<str>, position: usize, error: &str, work: Option<WorkTime>| {
         let StepRecord { attempt, at_ms, .. } = steps[position];
         let step = StepRecord::new(name.clone(), attempt, at_ms, None, None);
-        (position, StepRecord { error: Some(error.into()), ..step })
+        (position, StepRecord { error: Some(error.into()), ..step }, work)
     };
-    let mut all: Vec<_> = steps.iter().cloned().enumerate().collect();
-    all.retain(|(_, step)| !is_notes(step));
+    let stored = steps.iter().enumerate().filter(|(_, step)| !is_notes(step));
+    let mut all: Vec<_> = stored.map(|(position, step)| (position, step.clone(), None)).collect();
     for (name, failures) in &failures {
-        all.extend(failures.iter().map(|it| failed(name, it.position, &it.failure.message)));
+        all.extend(
+            failures.iter().map(|it| failed(name, it.position, &it.failure.message, it.work)),
+        );
     }
-    all.extend(unfinished.iter().map(|(name, positions)| failed(name, positions[0], UNFINISHED)));
-    all.sort_by_key(|(position, _)| *position);
+    all.extend(
+        unfinished.iter().map(|(name, positions)| failed(name, positions[0], UNFINISHED, None)),
+    );
+    all.sort_by_key(|(position, ..)| *position);
     all
 }

@@ -243,6 +243,9 @@ impl<'a> Running<'a> {
             flow.journal.abort_undoable(self.name);
         }
         let setback = flow.journal.fail(self.name, error.failure(), error.origin());
+        if let Some(ran_ms) = self.ran_ms() {
+            flow.journal.time_failure(now_ms(self.cx), ran_ms);
+        }
         error.of(setback)
     }
 

@@ -66,6 +66,7 @@ async fn parcel(Parcel(way): Parcel, cx: JobContext) -> Result<(), JobError> {
         cx.start_children("orders", [Enqueue::new(&Order(0))]).await?;
     }
     let ship = async {
+        actix_rt::time::sleep(Duration::from_millis(5)).await;
         assert_ne!(way, "panic");
         if way == "timeout" {
             std::future::pending::<()>().await;
@@ -96,6 +97,8 @@ async fn check_stops(api: &Api) {
         let job = api.ok(&detail).await;
         assert_eq!(job["trace"]["stop"], json!({ "step": step, "is_after": is_after }), "{way}");
         assert_eq!(bar(&job, "ship")["status"], "failed", "{way}");
+        let ms = |key: &str| bar(&job, "ship")[key].as_u64().unwrap();
+        assert!(way == "timeout" || ms("start_ms") < ms("end_ms"), "{way}");
         if way == "parent" {
             // The child has a compensation, so its step cannot be discarded.
             let child = format!("GET /jobs/{}", text(&bar(&job, "orders")["job"]));

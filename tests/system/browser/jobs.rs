@@ -132,6 +132,7 @@ async fn bulk_actions_change_only_the_jobs_that_were_counted() {
     tab.key("Space").await;
     tab.shows("#summary", "3 selected").await;
     tab.press("#selected-cancel").await;
+    tab.shows("dialog", "runs its compensations").await;
     tab.confirm_bulk("Cancel 2 jobs?", "2 jobs cancelled.").await;
     until_stored(&mesh, 2, JobState::Cancelled).await;
 

@@ -151,6 +151,9 @@ async fn run(node: MeshBuilder) -> (Outcome<[u32; 3]>, String) {
     let ticket = mesh.enqueue(Enqueue::new(&Pay(url))).await.unwrap();
     let outcome = mesh.outcome(&ticket).await.unwrap();
     mesh.shutdown(Duration::from_secs(5)).await;
+    let untimed = "SELECT count(*) FROM billing.steps \
+        WHERE name IN ('left', 'right', 'own') AND coalesce(ran_ms, 0) = 0";
+    assert_eq!(SERVER.ask(&database, untimed), "0");
     (outcome, effects(&database))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{DEADLINE_STEP, Fault, Journal, Stop, failed_outcomes};
-use crate::flow::notes::{Failure, Note};
+use crate::flow::notes::{Failure, Note, WorkTime};
 use crate::flow::setbacks::{Cause, Origin, Setback};
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, cut};
 use crate::store::mailbox::{Arrival, Source, read_outcome};
@@ -54,8 +54,13 @@ impl Journal {
         let setback =
             Setback { is_mistake, ..self.setback(name, &failure.message, Cause::Failure) };
         *self.failures.entry(name.into()).or_default() += 1;
-        self.unsent.push(Note::Failed { step: name.into(), failure, is_mistake });
+        self.unsent.push(Note::Failed { step: name.into(), failure, is_mistake, work: None });
         self.setbacks.add(setback)
+    }
+
+    /// Notes when the work that has just [failed](Self::fail) ended, and how long it ran.
+    pub fn time_failure(&mut self, ended_ms: u64, ran_ms: u64) {
+        self.unsent.time_failure(WorkTime { ended_ms, ran_ms });
     }
 
     /// Notes that the handler gets an error for a step that it cannot have.

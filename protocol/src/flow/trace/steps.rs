@@ -46,10 +46,15 @@ impl Recording<'_> {
             (Family::new(&self.job.handler, self.ties, self.steps), placed(self.steps));
         let rewinds = self.rewinds(&steps, &family);
         let (mut bars, mut names, mut at_ms) = (Vec::new(), BTreeSet::new(), 0);
-        for Placed { step, rewinds_from, .. } in &steps {
+        for Placed { step, rewinds_from, work, .. } in &steps {
             // Steps keep their order even if the clock was set back.
             at_ms = step.at_ms.max(at_ms);
             let (mut bar, registration) = self.step(step, &family);
+            if let Some(work) = work {
+                // The node's clock may be ahead of the store's.
+                let end_ms = work.ended_ms.min(step.at_ms);
+                (bar.start_ms, bar.end_ms) = (end_ms.saturating_sub(work.ran_ms), Some(end_ms));
+            }
             // A rewind goes to the first use of a name.
             if names.insert(&step.name) {
                 bar.rewind = rewinds.get(*rewinds_from).copied().flatten();

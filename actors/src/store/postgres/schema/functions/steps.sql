@@ -56,8 +56,9 @@ BEGIN
     IF NOT FOUND THEN
         RAISE 'the step `%` was not stored, because this attempt no longer owns the job', it.name USING ERRCODE = 'MW001';
     END IF;
-    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result)
-        SELECT it.job, it.token, meshwork.unix_ms(), attempt_number, it.name, it.result
+    INSERT INTO meshwork.steps (job, token, at_ms, attempt, name, result, ran_ms)
+        SELECT it.job, it.token, meshwork.unix_ms(), attempt_number, it.name, it.result,
+            greatest(ceil(1000 * extract(epoch FROM clock_timestamp() - transaction_timestamp())), 0)
         WHERE NOT EXISTS (SELECT FROM meshwork.steps o WHERE o.job = it.job AND o.name = it.name)
         ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
