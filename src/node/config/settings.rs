@@ -273,9 +273,12 @@ impl Setting {
                 queues::served(at(config))?;
             }
             Field::Retention(state) => {
-                config
-                    .retention
-                    .insert((*state).into(), is_set.then(|| self.time(text)).transpose()?);
+                let wrong = || self.unreadable(text, "a length of time, such as 7d, or `forever`");
+                let age = match text {
+                    NONE | "forever" => None,
+                    _ => Some(duration(text).ok_or_else(wrong)?),
+                };
+                config.retention.insert((*state).into(), age);
             }
             Field::RetentionRules => {
                 let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
@@ -345,7 +348,7 @@ impl Setting {
         let rule = RetentionRule::parse(selector).ok_or_else(wrong)?;
         let ages = "a rule with an age such as 7d, `none` or, for succeeded jobs, `delivered`";
         let age = match age.trim() {
-            NONE => None,
+            NONE | "forever" => None,
             "delivered" if rule.state == crate::JobState::Succeeded => Some(RETENTION_MIN),
             age => Some(self.time(age).map_err(|_| self.unreadable(text, ages))?),
         };
@@ -927,6 +930,17 @@ mod tests {
             let error = crate::Mesh::builder("a").setting("retention.rules", rules).err().unwrap();
             assert!(error.to_string().contains(problem), "{error}");
         }
+    }
+
+    #[test]
+    fn every_retention_setting_accepts_forever() {
+        let set = |key: &str, text: &str| crate::Mesh::builder("a").setting(key, text).err();
+        for key in ["retention.succeeded", "retention.cancelled", "retention.dead"] {
+            assert!(set(key, "forever").is_none(), "{key}");
+            assert!(set(key, "always").unwrap().to_string().contains("`forever`"), "{key}");
+        }
+        // Different ages for one rule would be refused.
+        assert!(set("retention.rules", "dead:queue:a=none,dead:queue:a=forever").is_none());
     }
 
     #[test]
