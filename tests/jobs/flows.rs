@@ -586,11 +586,14 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
 
 #[actix::test]
 async fn a_job_keeps_its_success_if_the_store_fails_to_check_its_result() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    // With only one subscriber, another test's thread could disable an event for all threads.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
-    let _default = tracing::subscriber::set_default(subscriber);
+    #[cfg(feature = "cli")]
+    let (file, _guards) = {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        // With only one subscriber, another test's thread could disable an event for all threads.
+        let second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        (file, (second, tracing::subscriber::set_default(subscriber)))
+    };
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
     // A mailbox without a receiver fails every request.
     let (sender, _) = actix::dev::channel::channel::<MemoryStore>(1);
@@ -599,11 +602,12 @@ async fn a_job_keeps_its_success_if_the_store_fails_to_check_its_result() {
     let node = Mesh::builder("a").data(calls.clone()).job(async |Divide(by), cx: JobContext| {
         Ok((log(&cx).add("divide") == 1).then_some(0.0 / by))
     });
+    let node = node.placement(Placement::single());
     let mesh = node.store(Store::shared(store)).bind("127.0.0.1:0").start().await.unwrap();
     assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     assert_eq!(calls.take(), ["divide"]);
-    let logged = std::fs::read_to_string(file.path()).unwrap();
-    assert!(logged.contains("#unchecked-result"), "{logged}");
+    #[cfg(feature = "cli")]
+    assert!(std::fs::read_to_string(file.path()).unwrap().contains("#unchecked-result"));
 }
 
 #[actix::test]
