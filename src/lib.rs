@@ -1,8 +1,8 @@
 //! A distributed job queue and actor system for [actix](https://docs.rs/actix).
 //!
 //! You embed a node in your program, register async functions as job handlers, and enqueue jobs.
-//! Nodes find each other by gossip, balance their load by work stealing, and keep every job in a
-//! shared SQLite or PostgreSQL database. If a node dies, the others take over its jobs.
+//! Nodes need only a shared SQLite or PostgreSQL database, which holds every job. If a node dies,
+//! the others take over its jobs. Nodes that can reach each other also gossip and steal work.
 //!
 //! # Example
 //!
@@ -52,14 +52,17 @@
 //!
 //! - A **node** is one running instance of meshwork, usually one per process. [`MeshBuilder`]
 //!   configures and starts it, and [`Mesh`] is the handle to it.
-//! - A **mesh** is a cluster of nodes that share one store. A new node joins through a *seed*,
-//!   which is the address of any existing member. The nodes detect failures with the SWIM gossip
-//!   protocol.
+//! - A **mesh** is a cluster of nodes that share one store. Nodes that reach each other over the
+//!   network are *linked*, and detect failures with the SWIM gossip protocol. Links are optional.
 //! - A **job** is a serializable value whose type implements [`Job`]. [`Enqueue`] adds options such
 //!   as a priority, a delay or a key. A consistent hash ring assigns each job with a key to a node.
 //! - A **handler** is the function that runs the jobs of one type. Each run is an *attempt*, and
 //!   failed attempts are retried with backoff as [`JobOptions`] specifies. By default a job can run
 //!   more than once, so handlers should be idempotent.
+//! - A **flow** is a job that stores the result of each [step](JobContext::step), and resumes from
+//!   there after a crash or a wait.
+//! - A **durable actor** ([`DurableActor`]) is a stored state with a key, which handles one message
+//!   at a time.
 //! - A **ticket** ([`Ticket`]) is the typed handle to an enqueued job. Use it to await the job's
 //!   [`Outcome`] or to cancel the job.
 //! - A **slot** is one unit of concurrency. A node with eight [slots](MeshBuilder::slots) runs up
@@ -179,6 +182,10 @@ mod job_pages {
     struct Live;
     #[doc = include_str!("../docs/operating/actors.md")]
     struct ManagingActors;
+    #[doc = include_str!("../docs/operating/flows.md")]
+    struct InspectingFlows;
+    #[doc = include_str!("../docs/operating/membership.md")]
+    struct Membership;
     #[doc = include_str!("../docs/jobs/tenants.md")]
     struct Tenants;
     #[cfg(feature = "postgres")]

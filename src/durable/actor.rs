@@ -62,6 +62,25 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     ///
     /// # Errors
     /// The default returns an error. A state is never reset: its messages wait until a node can read it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use meshwork::{DurableActor, JobError};
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Account { cents: u64 }
+    ///
+    /// impl DurableActor for Account {
+    ///     const NAME: &'static str = "account";
+    ///     const FORMAT: u32 = 1;
+    ///
+    ///     fn upgrade(_format: u32, json: &str) -> Result<Self, JobError> {
+    ///         #[derive(serde::Deserialize)]
+    ///         struct Old { euros: u64 }
+    ///         Ok(Self { cents: serde_json::from_str::<Old>(json)?.euros * 100 })
+    ///     }
+    /// }
+    /// ```
     fn upgrade(format: u32, json: &str) -> Result<Self, JobError> {
         let _ = json;
         Err(JobError::permanent(format!("implement DurableActor::upgrade for the format {format}")))

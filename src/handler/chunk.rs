@@ -28,6 +28,8 @@ use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 const MEETING_WAIT: Duration = Duration::from_millis(50);
 
 /// The jobs of one call of a batch handler, each with its context. They have the same tenant.
+///
+/// [`MeshBuilder::job_chunked`](crate::MeshBuilder::job_chunked) registers such a handler.
 pub type Chunk<J> = Vec<(J, JobContext)>;
 
 /// What a batch handler returns: one result per job in their order, or an error for all of them.

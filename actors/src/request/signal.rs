@@ -25,6 +25,21 @@ pub trait Signal: Serialize + DeserializeOwned + 'static {
 ///
 /// The request gets a random [id](Self::id) when it is created, so sending a clone of it after an error
 /// cannot deliver the signal twice. An invalid value is reported when the request is sent.
+///
+/// # Examples
+///
+/// ```
+/// # use meshwork_actors::request::signal::{SendSignal, Signal};
+/// # use meshwork_protocol::id::JobId;
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Paid { cents: u64 }
+/// impl Signal for Paid { const NAME: &'static str = "paid"; }
+///
+/// // With the id of the provider's event, a repeated webhook is delivered once.
+/// fn payment(order: JobId, event: &str) -> SendSignal {
+///     SendSignal::new(order, &Paid { cents: 500 }).id(event)
+/// }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "pass the request to Mesh::signal or Client::signal"]
 pub struct SendSignal {
