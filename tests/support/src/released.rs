@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
@@ -114,8 +114,8 @@ impl Sandbox {
     pub fn spawn(&self, name: &str, command: &mut Command) -> Process {
         let [stdout, stderr] = ["out", "err"].map(|end| self.path(&format!("{name}.{end}")));
         let create = |path| File::create(path).expect("the directory is writable");
-        let child = command.stdout(create(&stdout)).stderr(create(&stderr)).spawn();
-        Process { child: child.expect("meshwork starts"), stdout, stderr }
+        command.stdout(create(&stdout)).stderr(create(&stderr));
+        Process { child: crate::process::Process::spawn(command), stdout, stderr }
     }
 
     /// Starts a node on a free loopback port, and waits until it answers `meshwork status`.
@@ -129,7 +129,7 @@ impl Sandbox {
 
 /// A background command, which is killed on drop.
 pub struct Process {
-    child: Child,
+    child: crate::process::Process,
     stdout: PathBuf,
     stderr: PathBuf,
 }
@@ -161,8 +161,6 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("{}:\n{}", self.stderr.display(), self.stderr());
         }
