@@ -62,6 +62,21 @@ fn each_page_that_the_code_names_exists() {
 }
 
 #[test]
+fn each_page_with_rust_is_compiled() {
+    let doctests = include_str!("../../src/lib.rs");
+    let tutorial = include_str!("../newcomer.sh");
+    // A test of `examples/tickets` compares this page with the example's source.
+    let quoted = "docs/start/axum.md";
+    for (path, _) in manual().iter().filter(|(_, text)| text.contains("```rust")) {
+        let name = path.trim_start_matches("docs/").trim_end_matches(".md");
+        let is_compiled = doctests.contains(&format!("../{path}"))
+            || tutorial.contains(&format!("read_page {name}"))
+            || path == quoted;
+        assert!(is_compiled, "include {path} among the doctests in src/lib.rs");
+    }
+}
+
+#[test]
 fn each_page_stays_within_its_size() {
     let pages = manual();
     for (path, text) in &pages {
