@@ -28,7 +28,7 @@ const READERS: usize = 1_000;
 /// Two lease renewals of each node, and one renewal of the subscriptions.
 const IDLE: Duration = Duration::from_secs(10);
 /// The time for the ring to settle, or for the readers' polls to slow down.
-const SETTLE: Duration = Duration::from_secs(2);
+const SETTLE: Duration = Duration::from_secs(5);
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 

@@ -125,7 +125,11 @@ impl Tail {
                 if row.recorded.is_some() {
                     (self.polls, self.news) = (None, None);
                 }
-                self.seen.polled(row, polled.end);
+                // Without the end, the outcome could hide items that were deleted unread.
+                if polled.end.is_none() && self.seen.from.is_some() {
+                    return Err(OutcomeError::NoSuchJob(self.job));
+                }
+                self.seen.polled(row, polled.end.unwrap_or(0));
                 return Ok(true);
             }
         };

@@ -10,12 +10,14 @@ use futures_util::future::join_all;
 use meshwork::live::{OutputStream, OutputUpdate};
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
-use meshwork::{Client, JobUpdate};
+use meshwork::{Client, JobId, JobUpdate};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
+use meshwork_protocol::live::subject::Subject;
 use meshwork_protocol::output::limits::{ITEM_BYTES_MAX, OUTPUT_BYTES_MAX};
-use meshwork_protocol::store::{StoreError, StoreResult};
+use meshwork_protocol::store::{Delete, StoreError, StoreResult};
+use meshwork_test_support::wait::eventually;
 use tokio::sync::Semaphore;
 
 use crate::waits::{Flow, HOUR, Log, node, result, start};
@@ -247,4 +249,98 @@ async fn a_full_output_is_an_error_until_the_next_run_displaces_it() {
     assert_eq!(result(&test, &ticket).await, "done");
     let first = test.mesh().output::<String, _>(&ticket, 0).next().await;
     assert!(matches!(first, Some(Ok(OutputUpdate::Missed(1)))));
+}
+
+#[actix::test]
+async fn another_node_gets_each_tenants_items_and_resets_without_polls() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        let number: u32 = cx.key().unwrap().parse().unwrap();
+        cx.step("plan", cx.emit(&number)).await?;
+        drop(cx.data::<Arc<Semaphore>>().unwrap().acquire().await?);
+        let draft = async {
+            cx.emit(&(number + cx.attempt())).await?;
+            if cx.attempt() == 1 {
+                Err(JobError::retry_after(Duration::ZERO, "again"))
+            } else {
+                Ok(())
+            }
+        };
+        cx.step("draft", draft).await.map(|()| cx.tenant().to_string())
+    }
+
+    for is_linked in [true, false] {
+        let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
+        let a = node("a", &log, flow).data(gate.clone()).slots(2).bind("127.0.0.1:0");
+        let a = a.store(store.clone()).start().await.unwrap();
+        let b = Mesh::builder("b").bind("127.0.0.1:0").store(store);
+        let b = b.seeds(is_linked.then(|| a.gossip_addr().to_string())).start().await.unwrap();
+        let mut readers = Vec::new();
+        for (tenant, key) in [("acme", "10"), ("zenith", "20")] {
+            let ticket = a
+                .enqueue(Enqueue::new(&Flow).tenant(tenant).key(key).max_attempts(2))
+                .await
+                .unwrap();
+            let mut output = b.output::<usize, _>(&ticket, 0);
+            assert_eq!(word(output.next().await.unwrap()), format!("plan:{key}"));
+            // The snapshot of the shared subscription follows its confirmation.
+            let subject = Subject::output(ticket.id());
+            eventually("the registration", async || a.live().is_wanted(&subject)).await;
+            b.live().subscribe(subject).unwrap().next().await;
+            readers.push(output);
+        }
+        log.add("deaf");
+        gate.add_permits(2);
+        let expected = ["draft:11 draft<1 draft:12", "draft:21 draft<1 draft:22"];
+        for (output, expected) in readers.iter_mut().zip(expected) {
+            assert_eq!(output.take(3).map(word).collect::<Vec<_>>().await.join(" "), expected);
+        }
+        log.take();
+        assert_eq!(join_all(readers.into_iter().map(words)).await, ["acme", "zenith"]);
+        for mesh in [a, b] {
+            mesh.shutdown(Duration::ZERO).await;
+        }
+    }
+}
+
+/// Deletes a job before it passes a request on.
+struct Pruner(StoreHandle, JobId);
+
+impl Actor for Pruner {
+    type Context = actix::Context<Self>;
+}
+
+impl<R: StoreRequest<Response: Send + 'static>> actix::Handler<Call<R>> for Pruner {
+    type Result = ResponseFuture<StoreResult<R::Response>>;
+
+    fn handle(&mut self, Call(request): Call<R>, _: &mut Self::Context) -> Self::Result {
+        let (store, jobs) = (self.0.clone(), vec![self.1]);
+        Box::pin(async move {
+            store.call(Delete { jobs }).await?;
+            store.call(request).await
+        })
+    }
+}
+
+#[actix::test]
+async fn deleting_a_job_between_any_two_reads_is_an_error() {
+    for is_before_page in [false, true] {
+        let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
+        let id = JobId::new();
+        let pruner = Pruner(store.clone(), id).start();
+        if is_before_page {
+            store.read_output = pruner.recipient();
+        } else {
+            store.output_ends = pruner.recipient();
+        }
+        let node = node("a", &Log::default(), async |cx: JobContext| {
+            cx.emit(&1).await?;
+            Err(JobError::permanent("lost"))
+        });
+        let mesh = node.store(Store::shared(store)).start().await.unwrap();
+        let ticket = mesh.enqueue(Enqueue::new(&Flow).id(id)).await.unwrap();
+        _ = mesh.outcome(&ticket).await;
+        let updates: Vec<_> = mesh.output::<usize, _>(&ticket, 0).collect().await;
+        assert!(matches!(updates[..], [Err(OutcomeError::NoSuchJob(_))]), "{updates:?}");
+        mesh.shutdown(Duration::ZERO).await;
+    }
 }

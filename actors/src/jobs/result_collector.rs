@@ -107,7 +107,7 @@ impl ResultCollector {
         Self { me: Some(identity.node.clone()), ..collector }
     }
 
-    /// Announces the starts and ends of attempts through `live`.
+    /// Announces the starts and ends of attempts, and cancellations, through `live`.
     #[must_use]
     pub fn announcing(self, live: Live) -> Self {
         Self { live: Some(live), ..self }
@@ -294,6 +294,9 @@ impl Handler<StoreCancelled> for ResultCollector {
     type Result = ();
 
     fn handle(&mut self, StoreCancelled(cancelled): StoreCancelled, ctx: &mut Self::Context) {
+        if let Some(live) = &self.live {
+            cancelled.ended.iter().for_each(|job| News::Changed.announce(live, *job));
+        }
         self.input(Input::Cancelled(cancelled), ctx);
     }
 }

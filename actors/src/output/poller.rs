@@ -2,25 +2,28 @@
 //!
 //! Followers of the same job share each read. The task is idle while there are none.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use actix_rt::time::{Instant, sleep_until};
+use actix_rt::time::sleep_until;
 use meshwork_protocol::id::JobId;
-use meshwork_protocol::output::limits::{POLL_PAUSES, POLLED_JOBS_MAX};
+use meshwork_protocol::output::limits::POLLED_JOBS_MAX;
+use meshwork_protocol::output::polls::PollSchedule;
 use meshwork_protocol::store::output::{Chunk, ReadOutput, ReadOutputEnds, Wanted};
 use meshwork_protocol::store::{JobRow, Lookup, StoreError, StoreResult};
+use meshwork_protocol::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::store::messages::StoreHandle;
 
 /// What a poll has found.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Polled {
     /// `None` if the store has no such job.
     pub row: Option<JobRow>,
     /// The end of the output. It is read after the row, so it covers all items before an outcome.
-    pub end: u64,
+    /// It is `None` if the job was deleted by then.
+    pub end: Option<u64>,
 }
 
 /// The results of the polls of one job.
@@ -43,7 +46,12 @@ impl Poller {
     /// Spawns the task on the current arbiter.
     pub fn start(store: &StoreHandle) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
-        let task = Task { store: store.clone(), jobs: BTreeMap::new(), turns: VecDeque::new() };
+        let task = Task {
+            store: store.clone(),
+            jobs: BTreeMap::new(),
+            schedule: PollSchedule::default(),
+            started: actix_rt::time::Instant::now(),
+        };
         actix_rt::spawn(task.run(commands));
         Self(sender)
     }
@@ -80,30 +88,28 @@ impl Poller {
 struct Task {
     store: StoreHandle,
     jobs: BTreeMap<JobId, watch::Sender<Arc<Polled>>>,
-    /// The same jobs, in the order of their next polls.
-    turns: VecDeque<JobId>,
+    schedule: PollSchedule,
+    started: actix_rt::time::Instant,
 }
 
 impl Task {
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.started.elapsed()
+    }
+
     async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let (mut pause, mut polled_at) = (POLL_PAUSES.0, Instant::now());
         loop {
             let mut batch = Vec::new();
+            let due =
+                self.schedule.due().map(|due| self.started + due.saturating_since(Instant::ZERO));
             let jobs = tokio::select! {
                 count = commands.recv_many(&mut batch, POLLED_JOBS_MAX) => {
                     if count == 0 {
                         return;
                     }
-                    // A follower that is new or behind may get no announcements.
-                    if batch.iter().any(|it| !matches!(it, Command::Refresh(..))) {
-                        pause = POLL_PAUSES.0;
-                    }
                     self.serve(batch).await
                 }
-                () = sleep_until(polled_at + pause), if !self.jobs.is_empty() => {
-                    (pause, polled_at) = ((pause * 2).min(POLL_PAUSES.1), Instant::now());
-                    self.next_turn()
-                }
+                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => self.next_turn(),
             };
             if !jobs.is_empty()
                 && matches!(self.poll(jobs).await, Err(StoreError::Stopped | StoreError::Gone(_)))
@@ -116,18 +122,17 @@ impl Task {
     /// Answers commands, and returns the jobs to poll now.
     async fn serve(&mut self, batch: Vec<Command>) -> Vec<JobId> {
         let (mut jobs, mut reads) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        let now = self.now();
         for command in batch {
             match command {
                 Command::Watch(job, caller) => {
-                    let polls = self.jobs.entry(job).or_insert_with(|| {
-                        self.turns.push_back(job);
-                        watch::Sender::default()
-                    });
-                    _ = caller.send(polls.subscribe());
+                    _ = caller.send(self.jobs.entry(job).or_default().subscribe());
+                    self.schedule.hurry(now, job);
                     jobs.insert(job);
                 }
                 Command::Refresh(job, caller) => {
                     _ = caller.send(());
+                    self.schedule.activate(now, job);
                     jobs.insert(job);
                 }
                 Command::Read(request, caller) => reads.entry(request).or_default().push(caller),
@@ -135,6 +140,7 @@ impl Task {
         }
         for (request, callers) in reads {
             let page = self.store.call(request).await;
+            self.schedule.hurry(now, request.job);
             for caller in callers {
                 _ = caller.send(page.clone());
             }
@@ -144,19 +150,21 @@ impl Task {
 
     fn next_turn(&mut self) -> Vec<JobId> {
         self.jobs.retain(|_, polls| !polls.is_closed());
-        self.turns.retain(|job| self.jobs.contains_key(job));
-        let jobs: Vec<_> = self.turns.iter().take(POLLED_JOBS_MAX).copied().collect();
-        self.turns.rotate_left(jobs.len());
-        jobs
+        let now = self.now();
+        self.schedule.take(now, |job| self.jobs.contains_key(job))
     }
 
-    async fn poll(&self, jobs: Vec<JobId>) -> StoreResult<()> {
+    async fn poll(&mut self, jobs: Vec<JobId>) -> StoreResult<()> {
         let mut rows = self.store.call(Lookup { jobs: jobs.clone() }).await?.into_iter().peekable();
         let ends = self.store.call(ReadOutputEnds { jobs: jobs.clone() }).await?;
+        let now = self.now();
         for (job, end) in jobs.into_iter().zip(ends) {
             let row = rows.next_if(|row| row.id == job);
             if let Some(polls) = self.jobs.get(&job) {
-                polls.send_replace(Arc::new(Polled { row, end }));
+                let polled = Arc::new(Polled { row, end });
+                if polls.send_replace(polled.clone()) != polled {
+                    self.schedule.changed(now, job);
+                }
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 pub mod entry;
 pub mod limits;
+pub mod polls;
 #[cfg(test)]
 mod tests;
 pub mod writer;

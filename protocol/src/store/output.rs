@@ -96,7 +96,7 @@ impl Wanted {
     }
 }
 
-/// Reads the offset after the last entry of each job. It is 0 if the job has no output or is unknown.
+/// Reads the offset after the last entry of each job. It is 0 if the job has no output, and `None` if it is unknown.
 #[derive(Clone, Debug)]
 pub struct ReadOutputEnds {
     /// The jobs.
@@ -104,5 +104,5 @@ pub struct ReadOutputEnds {
 }
 
 impl Request for ReadOutputEnds {
-    type Response = Vec<u64>;
+    type Response = Vec<Option<u64>>;
 }

@@ -23,7 +23,11 @@ const PAGE: &str = "
 const LAST: &str = "
     SELECT next_offset, bytes, is_outline, body FROM meshwork.output WHERE job = $1 ORDER BY next_offset DESC LIMIT 1";
 const ENDS: &str = "
-    SELECT coalesce((SELECT o.next_offset FROM meshwork.output o WHERE o.job = u.id ORDER BY o.next_offset DESC LIMIT 1), 0)
+    SELECT (
+        SELECT coalesce(CASE WHEN s.has_output THEN (
+            SELECT o.next_offset FROM meshwork.output o WHERE o.job = s.id ORDER BY o.next_offset DESC LIMIT 1
+        ) END, 0) FROM meshwork.job_states s WHERE s.id = u.id
+    )
     FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) ORDER BY u.nth";
 
 impl Task for AppendOutput {
@@ -80,7 +84,7 @@ impl Read for ReadOutputEnds {
         step!(ENDS, self.jobs.iter().map(uuid).collect::<Vec<_>>())
     }
 
-    fn response(&self, rows: &[Row]) -> Result<Vec<u64>, RowError> {
-        rows.iter().map(|row| unsigned(row.try_get(0)?)).collect()
+    fn response(&self, rows: &[Row]) -> Result<Vec<Option<u64>>, RowError> {
+        rows.iter().map(|row| row.try_get::<_, Option<i64>>(0)?.map(unsigned).transpose()).collect()
     }
 }

@@ -106,7 +106,7 @@ impl Operation for ReadOutputEnds {
     }
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
-        let ends = self.jobs.iter().map(|job| end(tx, job).map(|found| found.map_or(0, |it| it.1)));
+        let ends = self.jobs.iter().map(|job| end(tx, job).map(|found| found.map(|it| it.1)));
         ends.collect::<rusqlite::Result<_>>().map(Ok)
     }
 }

@@ -39,8 +39,8 @@ impl Apply<ReadOutput> for JobTable {
 }
 
 impl Apply<ReadOutputEnds> for JobTable {
-    fn apply(&mut self, _: StoreTime, m: &ReadOutputEnds) -> StoreResult<Vec<u64>> {
-        let last = m.jobs.iter().map(|job| self.output(job)?.last());
-        Ok(last.map(|chunk| chunk.map_or(0, |it| it.next)).collect())
+    fn apply(&mut self, _: StoreTime, m: &ReadOutputEnds) -> StoreResult<Vec<Option<u64>>> {
+        let end = |chunks: &[Chunk]| chunks.last().map_or(0, |it| it.next);
+        Ok(m.jobs.iter().map(|job| self.output(job).map(end)).collect())
     }
 }

@@ -656,8 +656,8 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         }
         Step::Append(held, entries) => {
             let job = held.job;
-            let next =
-                (both!(output::ReadOutputEnds { jobs: vec![job] }).unwrap()[0] + entries).max(1);
+            let end = both!(output::ReadOutputEnds { jobs: vec![job] }).unwrap()[0];
+            let next = (end.unwrap_or(0) + entries).max(1);
             let _stored = both!(output::AppendOutput {
                 chunks: vec![(held, output_chunk(next, next << 23))]
             });

@@ -26,7 +26,10 @@ pub(super) async fn only_the_running_owner_appends_output_and_only_once(t: Subje
         );
     }
     let jobs = claims.map(|it| it.job).to_vec();
-    assert_eq!(ask(&t.store, ReadOutputEnds { jobs }).await.unwrap(), [0, 2, 0, 0]);
+    assert_eq!(
+        ask(&t.store, ReadOutputEnds { jobs }).await.unwrap(),
+        [None, Some(2), Some(0), Some(0)]
+    );
     for n in [1, 2] {
         die(&t, n).await;
         assert_eq!(append_output(&t.store, claim(n, 1), 3, 10).await, NotOwner);
