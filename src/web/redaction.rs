@@ -17,7 +17,7 @@ pub enum JobPart {
     /// The state of a [durable actor](crate::DurableActor), whose name is given instead of a handler's.
     ActorState,
     /// The log of a failed attempt: an array of events, each with an object `fields` of strings. It is
-    /// hidden as a whole if anything was hidden in another part of the job.
+    /// hidden as a whole if anything was hidden in another part of the job, apart from its output.
     Log,
     /// An item of the job's [output](crate::JobContext::emit).
     Output,

@@ -82,3 +82,29 @@ async fn follow_prints_the_output_and_exits_by_the_outcome() {
         );
     }
 }
+
+#[actix::test]
+async fn follow_redacts_the_items_and_the_result() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Pay;
+
+    impl Job for Pay {
+        const NAME: &'static str = "pay";
+        type Output = Value;
+    }
+
+    let temp = tempfile::tempdir().expect("a folder");
+    let node = Mesh::builder("a").store(Store::sqlite(temp.path().join("meshwork.db")));
+    let node = node.job(async |Pay, cx: JobContext| {
+        let paid = json!([{"Card": "4242"}, 7]);
+        cx.emit(&paid).await?;
+        Ok::<_, JobError>(paid)
+    });
+    let mesh = node.start().await.expect("a node");
+    let ticket = mesh.enqueue(Enqueue::new(&Pay)).await.expect("a job");
+    _ = mesh.outcome(&ticket).await;
+    let id = ticket.id().to_string();
+    let (text, ..) = run(temp.path(), &["jobs", &id, "--follow", "--redact", "pin, card"]);
+    let paid = r#"[{"Card":"[redacted]"},7]"#;
+    assert_eq!(text.trim_end(), format!("0: {paid}\nsucceeded: {paid}"));
+}

@@ -131,6 +131,10 @@ pub(crate) struct JobsArgs {
     #[arg(long, requires = "id")]
     pub(crate) follow: bool,
 
+    /// With --follow, hide the JSON fields with these names in the items and the result
+    #[arg(long, value_name = "FIELD,..", requires = "follow", value_delimiter = ',')]
+    pub(crate) redact: Vec<String>,
+
     /// Only jobs with this routing key
     #[arg(long, value_name = "TEXT")]
     pub(crate) key: Option<String>,

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use futures_util::TryStreamExt;
 use meshwork::live::OutputUpdate;
 use meshwork::{Client, Job, JobId, Outcome, Ticket};
+use meshwork_protocol::redaction::{Part, Redact, Redaction, Redactor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -23,11 +24,36 @@ impl Job for AnyJob {
     type Output = Json;
 }
 
+struct Printed<'a>(&'a mut OutputUpdate<Json, Json>);
+
+impl Redact for Printed<'_> {
+    fn redact(&mut self, redactor: &mut Redactor<'_>) {
+        match &mut *self.0 {
+            OutputUpdate::Item(item) => redactor.item(item, AnyJob::NAME),
+            OutputUpdate::Finished(Outcome::Succeeded(result)) => {
+                redactor.raw(result, AnyJob::NAME, Part::Result);
+            }
+            OutputUpdate::Finished(
+                Outcome::Failed { error, .. } | Outcome::Interrupted { error, .. },
+            ) => redactor.error(error),
+            _ => {}
+        }
+    }
+}
+
 /// Fails if the job does not succeed.
-pub(super) async fn run(client: &Client, job: JobId, json: bool) -> Fallible<ExitCode> {
+pub(super) async fn run(
+    client: &Client,
+    job: JobId,
+    hidden: &[String],
+    json: bool,
+) -> Fallible<ExitCode> {
+    let mut redaction = Redaction::default();
+    redaction.add_fields(hidden.iter().map(String::as_str).map(str::trim));
     let mut output = client.output::<Json, _>(&Ticket::<AnyJob>::of(job), 0);
     let mut code = ExitCode::SUCCESS;
-    while let Some(update) = output.try_next().await? {
+    while let Some(mut update) = output.try_next().await? {
+        redaction.apply(Printed(&mut update));
         if matches!(&update, OutputUpdate::Finished(it) if !matches!(it, Outcome::Succeeded(_))) {
             code = ExitCode::FAILURE;
         }

@@ -21,7 +21,7 @@ const AWAITED_SHOWN: usize = 20;
 pub(crate) fn run(args: &JobsArgs) -> ExitCode {
     if let Some(id) = args.id.filter(|_| args.follow) {
         return database::with_client(args.store.db.as_ref(), async |client| {
-            follow::run(client, id, args.store.json).await
+            follow::run(client, id, &args.redact, args.store.json).await
         });
     }
     database::ask(args.store.db.as_ref(), async |admin| match args.id {
