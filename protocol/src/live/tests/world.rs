@@ -114,6 +114,7 @@ struct World {
 }
 
 impl World {
+    #[allow(clippy::print_stdout, reason = "a failed test shows its seed")]
     fn new(seed: u64, has_faults: bool) -> Self {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);
