@@ -104,6 +104,7 @@ pub(crate) struct Wired {
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) enqueuer: Enqueuer,
     pub(crate) live: Live,
+    pub(crate) appender: Appender,
     /// The store as the host of actors sees it.
     pub(crate) host_store: StoreRecipients,
     pub(crate) singletons: Recipient<CallSingleton>,
@@ -280,7 +281,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
     let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());
     arbiters.work.spawn(appends);
-    let extensions = extensions.with(live.clone()).with(appender);
+    let extensions = extensions.with(live.clone()).with(appender.clone());
     let (stop_sender, stop) = watch::channel(None);
     let (seeding_sender, seeding) = watch::channel(Seeding::default());
     let (drain_sender, drain_requested) = watch::channel(false);
@@ -349,6 +350,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         deque,
         enqueuer,
         live,
+        appender,
         host_store,
         singletons,
         collector,

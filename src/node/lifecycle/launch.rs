@@ -364,7 +364,10 @@ pub(crate) async fn start_actors(
         codecs,
         set: all,
         handlers,
-        extensions: extensions.with(wired.enqueuer.clone()).with(wired.live.clone()),
+        extensions: extensions
+            .with(wired.enqueuer.clone())
+            .with(wired.live.clone())
+            .with(wired.appender.clone()),
     };
     let started = Started {
         late: Arc::downgrade(&late),
