@@ -12,6 +12,8 @@ use crate::job::JobState;
 use crate::store::attempts::AttemptRecord;
 
 const TARGET: &str = "meshwork::failed_step";
+/// A handler may return an earlier step's error after it has cleaned up. This many keep their times.
+const SETTLED_MAX: usize = 16;
 
 /// The step at which an attempt has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -42,16 +44,24 @@ impl Culprit {
 /// The steps at which a running attempt may fail.
 #[derive(Debug, Default)]
 pub struct Suspects {
-    /// The work that has ended without a result since the handler last reached or passed a step.
+    /// The work that has ended without a result.
     pub(super) unfinished: Vec<Culprit>,
+    /// The length of `unfinished` when the handler last reached or passed a step.
+    settled: usize,
     culprit: Option<Culprit>,
 }
 
 impl Suspects {
+    /// Notes that the handler has gone on, so that earlier work was not interrupted.
+    pub(super) fn go_on(&mut self) {
+        self.unfinished.drain(..self.unfinished.len().saturating_sub(SETTLED_MAX));
+        self.settled = self.unfinished.len();
+    }
+
     /// Makes `step` the culprit, unless there is one already.
     pub fn blame(&mut self, step: &str) {
         if self.culprit.is_none() && !step.is_empty() {
-            let work = self.unfinished.iter().find(|it| *it.step == *step);
+            let work = self.unfinished.iter().rfind(|it| *it.step == *step);
             self.culprit =
                 Some(Culprit { step: step.into(), ran_ms: work.and_then(|it| it.ran_ms) });
         }
@@ -60,7 +70,7 @@ impl Suspects {
     /// Blames the work that a panic or a timeout has dropped first, which is the innermost.
     pub fn blame_interrupted(&mut self) {
         if self.culprit.is_none() {
-            self.culprit = self.unfinished.first().cloned();
+            self.culprit = self.unfinished.get(self.settled).cloned();
         }
     }
 

@@ -257,7 +257,7 @@ impl Journal {
         if matches!(kind, Kind::Work | Kind::Undoable) {
             self.follow_setbacks(name, &within);
         }
-        self.suspects.unfinished.clear();
+        self.suspects.go_on();
         self.setbacks.go_on(kind == Kind::Wait);
         if !(1..=STEP_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(StepError::BadName(name.chars().take(STEP_NAME_BYTES_MAX + 1).collect()));
@@ -479,7 +479,7 @@ impl Journal {
 
     /// Notes that the handler gets the result of a step.
     pub fn pass(&mut self, name: &str) {
-        self.suspects.unfinished.clear();
+        self.suspects.go_on();
         let is_concurrent = self.branches.all.len() > 1 + self.branches.within(name).len();
         if !self.history.ranks.contains_key(name) {
             self.unsent.pass(name.into(), is_concurrent);
