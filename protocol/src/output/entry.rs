@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::redaction::{Part, Redactor};
 use crate::store::{StoreError, StoreResult};
 
 /// An item that a handler has emitted.
@@ -44,6 +45,14 @@ impl Reset {
 
 /// An item whose value is still JSON.
 pub type RawItem = OutputItem<Box<RawValue>>;
+
+impl Redactor<'_> {
+    /// Redacts an item of a job's output.
+    pub fn item(&mut self, item: &mut RawItem, owner: &str) {
+        let OutputItem { offset: _, run: _, attempt: _, step: _, value } = item;
+        self.raw(value, owner, Part::Output);
+    }
+}
 
 /// Returns `item` with another value.
 pub fn with_value<T>(item: RawItem, value: T) -> OutputItem<T> {

@@ -12,7 +12,6 @@ use crate::id::HandlerName;
 use crate::job::Recorded;
 use crate::metadata::Metadata;
 use crate::options::EnqueueOptions;
-use crate::output::entry::{OutputItem, RawItem};
 use crate::store::StepRecord;
 use crate::store::attempts::AttemptRecord;
 use crate::store::mailbox::{Arrival, Source, outcome_json, read_outcome};
@@ -101,12 +100,6 @@ impl Redactor<'_> {
             let text = self.rewritten(json.get(), Some(owner), part);
             *json = RawValue::from_string(text).unwrap_or_default();
         }
-    }
-
-    /// Redacts an item of a job's output.
-    pub fn item(&mut self, item: &mut RawItem, owner: &str) {
-        let OutputItem { offset: _, run: _, attempt: _, step: _, value } = item;
-        self.raw(value, owner, Part::Output);
     }
 
     /// Redacts the start of a job's arguments. A fragment is removed, because the rules cannot inspect it.

@@ -80,7 +80,7 @@ async fn check(place: &Place, db: &str) {
     assert_eq!(column(jobs, "max_attempts"), json!([17, 17, 17]));
     for id in jobs.as_array().unwrap().iter().map(|job| text(&job["id"])) {
         api.until(&format!("GET /jobs/{id}"), "/mailbox/0/status", "undelivered").await;
-        cli(0, &format!("jobs {id}"), "): undelivered");
+        cli(0, &format!("jobs {id}"), "signal line: undelivered");
         cli(0, &format!("jobs {id} --json"), r#""undelivered":true"#);
     }
 }
