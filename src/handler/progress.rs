@@ -32,6 +32,8 @@ struct Reports {
     in_flight: BTreeSet<Claim>,
     /// How many reports were made for followers since the last write.
     announced: BTreeMap<Claim, usize>,
+    /// The attempts whose latest report was over the limit, and is announced with the next write.
+    withheld: BTreeMap<Claim, Live>,
 }
 
 impl ProgressBoard {
@@ -40,11 +42,17 @@ impl ProgressBoard {
         self.changed.notify_one();
     }
 
-    fn may_announce(&self, claim: Claim) -> bool {
+    fn say_and_announce(&self, claim: Claim, progress: Progress, live: &Live) {
         let mut reports = self.reports();
         let count = reports.announced.entry(claim).or_default();
         *count += 1;
-        *count <= ANNOUNCED_REPORTS_MAX
+        if *count <= ANNOUNCED_REPORTS_MAX {
+            News::Progress(&progress.to_string()).announce(live, claim.job);
+        } else {
+            reports.withheld.entry(claim).or_insert_with(|| live.clone());
+        }
+        reports.unwritten.insert(claim, progress);
+        self.changed.notify_one();
     }
 
     /// Waits for a report, and takes all that there are. Call [`rest`](Self::rest) after writing them.
@@ -54,6 +62,12 @@ impl ProgressBoard {
             let mut reports = self.reports();
             reports.announced.clear();
             let taken = std::mem::take(&mut reports.unwritten);
+            // Followers prefer the last announced report to the stored one.
+            for (claim, live) in std::mem::take(&mut reports.withheld) {
+                if let Some(progress) = taken.get(&claim) {
+                    News::Progress(&progress.to_string()).announce(&live, claim.job);
+                }
+            }
             if !taken.is_empty() {
                 reports.in_flight = taken.keys().copied().collect();
                 return taken.into_iter().collect();
@@ -122,11 +136,11 @@ impl JobContext {
             let (claim, progress) = (self.0.job.claim(), Progress::new(done, total, note.as_ref()));
             if let Some(live) = self.0.extensions.get::<Live>()
                 && !live.is_idle()
-                && board.may_announce(claim)
             {
-                News::Progress(&progress.to_string()).announce(&live, claim.job);
+                board.say_and_announce(claim, progress, &live);
+            } else {
+                board.say(claim, progress);
             }
-            board.say(claim, progress);
         }
     }
 }

@@ -15,9 +15,9 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::output::limits::{ITEM_BYTES_MAX, OUTPUT_BYTES_MAX};
+use meshwork_protocol::output::limits::{ANNOUNCED_REPORTS_MAX, ITEM_BYTES_MAX, OUTPUT_BYTES_MAX};
 use meshwork_protocol::store::{Delete, StoreError, StoreResult};
-use meshwork_test_support::wait::eventually;
+use meshwork_test_support::wait::{LIMIT, eventually};
 use tokio::sync::Semaphore;
 
 use crate::waits::{Flow, HOUR, Log, node, result, start};
@@ -198,6 +198,32 @@ async fn announcements_need_no_poll_and_polls_need_no_announcement() {
     log.take();
     gate.add_permits(1);
     assert_eq!(far.collect::<Vec<_>>().await, [":1", ":2", "done"]);
+}
+
+#[actix::test]
+async fn the_last_report_of_a_burst_is_announced() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        let total: u64 = cx.key().unwrap().parse().unwrap();
+        drop(cx.data::<Arc<Semaphore>>().unwrap().acquire().await?);
+        (1..=total).for_each(|done| cx.progress(done, total, ""));
+        pending().await
+    }
+
+    for total in [ANNOUNCED_REPORTS_MAX, ANNOUNCED_REPORTS_MAX + 1, 5 * ANNOUNCED_REPORTS_MAX] {
+        let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
+        let mesh = node("a", &log, flow).data(gate.clone()).store(store).start().await.unwrap();
+        let key = total.to_string();
+        let ticket = mesh.enqueue(Enqueue::new(&Flow).key(key.as_str())).await.unwrap();
+        let mut updates = mesh.follow(&ticket);
+        updates.next().await;
+        mesh.live().subscribe(Subject::output(ticket.id())).unwrap().next().await;
+        log.add("deaf");
+        gate.add_permits(1);
+        let is_complete = updates
+            .any(|it| ready(matches!(it, Ok(JobUpdate::Progress(it)) if it.done == it.total)));
+        assert_eq!(actix_rt::time::timeout(LIMIT, is_complete).await, Ok(true), "{total}");
+        mesh.shutdown(Duration::ZERO).await;
+    }
 }
 
 #[actix::test]

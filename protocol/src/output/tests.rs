@@ -76,6 +76,20 @@ fn a_later_attempt_replaces_only_what_runs_again() {
 }
 
 #[test]
+fn an_unfinished_step_loses_its_items_whatever_the_next_attempt_does() {
+    for (script, appended) in [
+        (":0 :3 b b:7 .", "b<2 b:7"),
+        (":0 :3 c c:7 .", "b<2 c:7"),
+        (":0 :3 .", "b<2"),
+        (":0", "b<2"),
+    ] {
+        let log = &mut Vec::new();
+        attempt(log, (1, 1), "", ":0 a a:1 b b:2 :3");
+        assert_eq!(attempt(log, (1, 1), "a", script), appended, "{script}");
+    }
+}
+
+#[test]
 fn an_unconfirmed_chunk_is_repeated_unchanged() {
     let mut writer = Writer::new(1, 1);
     writer.emit(None, to_raw_value(&1).unwrap()).unwrap();

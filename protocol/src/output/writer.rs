@@ -110,17 +110,18 @@ impl Writer {
         }
     }
 
-    /// Replaces everything if the handler has nothing to replay, and otherwise what a rewind has discarded.
+    /// Replaces the items of each step that will not be replayed, because the handler may not reach it again.
+    ///
+    /// Loose items are replaced if the handler has nothing to replay, or if a rewind has discarded them.
     pub fn resume(&mut self, journal: &Journal) {
-        let starts_over = journal.is_blank();
-        if !starts_over && self.last_run == self.run {
-            return;
-        }
         let mut discarded = self.steps.clone();
         discarded.retain(|step, _| !journal.replays(step));
         discarded.keys().for_each(|step| self.begin_step(step));
-        let first = discarded.into_values().min().unwrap_or(u64::MAX);
-        self.replace_loose(if starts_over { 0 } else { first });
+        if journal.is_blank() {
+            self.replace_loose(0);
+        } else if self.last_run != self.run {
+            self.replace_loose(discarded.into_values().min().unwrap_or(u64::MAX));
+        }
     }
 
     /// Notes that the work of a step begins, which replaces the items of its earlier runs.
