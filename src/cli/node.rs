@@ -7,7 +7,7 @@ use std::rc::Rc;
 use actix_rt::System;
 use futures_util::{Stream, StreamExt};
 use meshwork::control::service::{Reload, Service};
-use meshwork::control::socket;
+use meshwork::control::socket::{self, BoundSocket, SocketError};
 use meshwork::web::{self, Access, Dashboard, Listener, Serving, WebError};
 use meshwork::{Change, Delivery, MembershipDelivery, Mesh, MeshBuilder, NodeId, StartError};
 use meshwork_actors::platform::require_passes;
@@ -66,8 +66,7 @@ async fn live(
     let hangup = reloader.has_file().then(|| signals.take_hangup()).transpose();
     let hangup = hangup.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let id = NodeId::new(builder.node_id()).map_err(|e| format!("id: {e}"))?;
-    let path = args.socket.clone().unwrap_or_else(|| socket::default_path(&id));
-    let socket = socket::bind(&path).await.map_err(|e| format!("--socket: {e}"))?;
+    let socket = bind_socket(args, &id).await?;
     let http = args.http.http.is_some().then(|| args.http.bind()).transpose()?;
     args.http.warn_of_single_token();
     warn_of_ignored_url(&builder);
@@ -96,7 +95,7 @@ async fn live(
         mesh.generation(),
         mesh.gossip_addr(),
         mesh.steal_addr(),
-        socket.path().display(),
+        socket.as_ref().map_or_else(|| "none".to_owned(), |it| it.path().display().to_string()),
     ));
     // Until the node has drained, which /readyz tells.
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
@@ -119,7 +118,12 @@ async fn live(
         actix_rt::spawn(reload_at(hangup, reload.clone()));
     }
     // Removed with the future, before this returns.
-    let serve = socket::serve(socket, Service::new(mesh.clone(), Some(reload)));
+    let serve = async {
+        match socket {
+            Some(socket) => socket::serve(socket, Service::new(mesh.clone(), Some(reload))).await,
+            None => std::future::pending().await,
+        }
+    };
     let ended = async {
         tokio::select! {
             biased;
@@ -137,6 +141,24 @@ async fn live(
             Err(reason) => Err(format!("the node has stopped: {reason}")),
             Ok(cause) => Ok(leave(&mesh, &commands, &mut signals, cause).await),
         },
+    }
+}
+
+/// Binds the control socket. The default one is optional, because a container may have no writable
+/// folder.
+async fn bind_socket(args: &NodeArgs, id: &NodeId) -> Result<Option<BoundSocket>, String> {
+    let path = args.socket.clone().unwrap_or_else(|| socket::default_path(id));
+    match socket::bind(&path).await {
+        Ok(socket) => Ok(Some(socket)),
+        Err(error @ SocketError::Io { .. }) if args.socket.is_none() => {
+            tracing::info!(
+                %error,
+                "running without a control socket, so `meshwork status` and `meshwork reload` \
+                 cannot reach this node",
+            );
+            Ok(None)
+        }
+        Err(error) => Err(format!("--socket: {error}")),
     }
 }
 

@@ -401,7 +401,7 @@ impl fmt::Debug for JobContext {
     message = "`{Self}` is not a valid handler argument",
     label = "this handler has an argument of type `{Self}`",
     note = "take `Data<{Self}>` and register the value with `.data(..)` on the builder, or make it a field of the job",
-    note = "a handler takes its job first, followed by any of `meshwork::Data<T>`, `JobContext`, `PgTransaction`, or another type that implements `FromAttempt`"
+    note = "a handler takes its job first, followed by any of `meshwork::Data<T>`, `JobContext`, `PgTransaction`, or another type that implements `FromAttempt`; `JobContext::mesh` returns the node"
 )]
 pub trait FromAttempt: Sized + 'static {
     /// Returns the types of shared data that this argument requires. The default is an empty list.

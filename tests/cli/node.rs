@@ -250,6 +250,28 @@ fn a_node_under_nohup_outlives_its_terminal() {
 }
 
 #[test]
+fn only_an_explicit_socket_needs_a_writable_folder() {
+    let temp = temp();
+    let temp = temp.path();
+    fs::write(temp.join("file"), "").expect("a file");
+    assert!(run(temp, &["migrate"]).status.success());
+    for folder in ["missing", "file"] {
+        assert!(run(temp, &["enqueue", "mark"]).status.success());
+        let mut node = meshwork(temp, &["node", "--until-idle", "--run", "mark=touch ran"]);
+        node.env("XDG_RUNTIME_DIR", temp.join(folder));
+        let output = node.output().expect("the binary runs");
+        let stderr = text(&output.stderr);
+        assert!(output.status.success() && stderr.contains("without a control socket"), "{stderr}");
+        fs::remove_file(temp.join("ran")).expect("the job has run");
+
+        node.args(["--socket", &format!("{folder}/a.sock")]);
+        let output = node.output().expect("the binary runs");
+        assert_eq!(output.status.code(), Some(1));
+        assert!(text(&output.stderr).contains("--socket: failed to create"), "{output:?}");
+    }
+}
+
+#[test]
 fn a_name_or_a_port_in_use_is_told() {
     let temp = temp();
     let a = Node::start(temp.path(), &["--id", "a"]);

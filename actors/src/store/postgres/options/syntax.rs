@@ -76,6 +76,8 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
     const MISPLACED_AT: &str =
         "a ? in the password must be written as %3F, and an @ in a parameter as %40";
 
+    // A secret that was created from a file often ends in a line break.
+    let rest = rest.trim_end_matches(['\r', '\n']);
     let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
     if address.matches('@').count() > 1 {
         return Err("an @ in the user name or password must be written as %40".into());
@@ -102,7 +104,7 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
     for parameter in query.split('&').filter(|it| !it.is_empty()) {
         let (key, value) = parameter.split_once('=').unzip();
         let key = decode(key.unwrap_or(parameter), "a parameter")?;
-        match (key.as_str(), value) {
+        match (libpq_name(&key), value) {
             ("password", Some(value)) if value.contains('@') => return Err(MISPLACED_AT.into()),
             ("password", Some(value)) => {
                 password = Some(percent_decode_str(value).collect());
@@ -112,6 +114,8 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
             ("host", Some(value)) => more_hosts.push(decode(value, "host")?),
             ("port", Some(value)) => more_ports.push(decode(value, "port")?),
             ("hostaddr", Some(value)) => addresses.push(decode(value, "hostaddr")?),
+            // This tunes the sqlx pool of an application that shares the URL.
+            ("statement-cache-capacity", Some(value)) if value.parse::<usize>().is_ok() => {}
             // JDBC's spelling, which libpq accepts in URLs.
             ("ssl", Some("true")) => pairs.push(("sslmode".into(), "require".into())),
             (key, Some(value)) if is_keyword(key) => pairs.push((key.into(), decode(value, key)?)),
@@ -144,6 +148,17 @@ fn url(scheme: &str, rest: &str) -> Result<Parsed, String> {
     let at = if address.contains('@') { "@" } else { "" };
     let public = with_parameter(&format!("{scheme}{user}{at}{location}?{query}"), "password", None);
     Ok(Parsed { public, pairs, password })
+}
+
+/// Translates sqlx's spelling of a parameter, so that an application can use one URL for both.
+fn libpq_name(key: &str) -> &str {
+    match key {
+        "ssl-mode" => "sslmode",
+        "ssl-root-cert" | "ssl-ca" => "sslrootcert",
+        "ssl-cert" => "sslcert",
+        "ssl-key" => "sslkey",
+        _ => key,
+    }
 }
 
 /// Splits `a:1,[::1]:2,b` into its hosts and its ports. An omitted port is empty.

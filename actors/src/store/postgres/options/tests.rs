@@ -46,6 +46,20 @@ fn every_form_names_its_database_and_keeps_its_password_apart() {
 }
 
 #[test]
+fn a_url_for_sqlx_has_the_same_meaning() {
+    let pairs = |end: &str| super::syntax::parse(&format!("postgres://db/app{end}")).unwrap().pairs;
+    for (sqlx, libpq) in [
+        ("?ssl-mode=verify-full&ssl-ca=a", "?sslmode=verify-full&sslrootcert=a"),
+        ("?ssl-root-cert=a&ssl-cert=b&ssl-key=c", "?sslrootcert=a&sslcert=b&sslkey=c"),
+        ("?statement-cache-capacity=0", ""),
+        ("\n", ""),
+        ("?sslmode=require\r\n", "?sslmode=require"),
+    ] {
+        assert_eq!(pairs(sqlx), pairs(libpq), "{sqlx:?}");
+    }
+}
+
+#[test]
 fn an_error_names_the_parameter_and_never_the_password() {
     for (text, words) in [
         ("mysql://ann:s3cret@db/app", "does not begin with postgres://"),
