@@ -56,6 +56,7 @@ impl Admin<'_> {
             }
             let recording = Recording {
                 job: summary,
+                run: found.job.run,
                 steps: &steps,
                 times: &times,
                 ties: &ties,

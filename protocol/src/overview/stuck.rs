@@ -158,7 +158,7 @@ pub fn add_blocking(findings: &mut Findings, front: FoundJob) {
     };
     let message = format!(
         "Job {id} of handler {handler} {cause}, and holds up the later jobs of its serial key or actor. \
-         Unless that is intended, run it now or cancel it; see docs/RUNBOOK.md#blocked-key."
+         Unless that is intended, check what it waits for, or cancel it; see docs/RUNBOOK.md#blocked-key."
     );
     let item = Attention::new(AttentionKind::BlockedKey, Urgency::Warning, message);
     add(findings, Attention { queue: Some(queue), handler: Some(handler), job: Some(id), ..item });

@@ -139,14 +139,24 @@ fn state_name(job: &JobSummary, is_halted: bool) -> &'static str {
     if is_halted { "halted" } else { job.state.name() }
 }
 
+/// Returns `true` if a flow waits for a signal or for children. Its due time then says nothing about when
+/// it will run, and is a placeholder if the wait has no timeout.
+fn has_event(waits: &[Wait]) -> bool {
+    waits.iter().any(|wait| wait.event().is_some())
+}
+
 /// What comes next for a job, or came last.
 fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) -> String {
     if *halted {
         return "waits for an operator".into();
     }
-    let due = job.due_in.filter(|due| !due.is_zero()).map(|due| format!("due in {}", short(due)));
+    let due = job.due_in.filter(|due| !due.is_zero() && !has_event(waits_for));
+    let due = due.map(|due| format!("due in {}", short(due)));
     let wait = waits_for.first().map(|wait| match wait {
-        Wait::Snooze { reason } => format!("snoozed: {}", in_a_line(reason)),
+        Wait::Snooze { reason } if wait.event().is_none() => {
+            format!("snoozed: {}", in_a_line(reason))
+        }
+        Wait::Snooze { .. } => format!("waits for {}", in_a_line(&wait.to_string())),
         wait => format!("waits for {wait}"),
     });
     if due.is_some() || wait.is_some() {
@@ -199,7 +209,7 @@ pub(super) fn record(
         ("tick", job.tick_ms.map(time)),
         ("outcome", outcome.map(|outcome| outcome.replace('_', " "))),
         ("replaced", job.replaced_by.map(|newer| format!("by {newer}"))),
-        ("due in", summary.due_in.filter(|due| !due.is_zero()).map(short)),
+        ("due in", summary.due_in.filter(|due| !due.is_zero() && !has_event(waits_for)).map(short)),
         ("due", is_due.then(|| "now".to_owned())),
         ("waits for", (!waits.is_empty()).then(|| waits.join("\n"))),
         ("ended", summary.finished_ms.map(time)),
@@ -359,6 +369,10 @@ mod tests {
         assert_eq!(detail(0, vec![]), "due now");
         assert_eq!(detail(0, vec![paused, snooze.clone()]), "waits for paused queue mail");
         assert_eq!(detail(60, vec![snooze]), "due in 60s, snoozed: not paid");
+        for event in ["signal `paid`", "children of `ship`"] {
+            let wait = Wait::Snooze { reason: format!("waiting for the {event}") };
+            assert_eq!(detail(365 * 86_400, vec![wait]), format!("waits for the {event}"));
+        }
     }
 
     #[test]

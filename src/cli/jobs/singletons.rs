@@ -69,6 +69,7 @@ fn table(singletons: &[SingletonStatus], now_ms: u64) -> String {
         let state = match (&it.node, it.halted_until_ms) {
             (Some(node), _) => format!("running on {node}"),
             (None, Some(until_ms)) => format!("halted for another {}", show::age(until_ms, now_ms)),
+            (None, None) if it.failures > 0 => "failing".into(),
             (None, None) => "waiting for a node".into(),
         };
         let error = show::in_a_line(it.error.as_deref().unwrap_or_default());
@@ -86,4 +87,20 @@ fn table(singletons: &[SingletonStatus], now_ms: u64) -> String {
     let mut text = String::new();
     push(&mut text, &table);
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use meshwork_protocol::durable::Holder;
+
+    use super::*;
+
+    #[test]
+    fn a_failing_singleton_is_told_apart_from_one_without_a_node() {
+        for (failures, state) in [(0, "waiting for a node"), (1, "failing")] {
+            let holder = Holder { failures, ..Holder::default() };
+            let text = table(&[SingletonStatus::of("feed".into(), holder, &[])], 0);
+            assert!(text.contains(state), "{text}");
+        }
+    }
 }

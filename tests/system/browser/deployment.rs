@@ -68,6 +68,7 @@ async fn flows_that_a_bad_deployment_has_halted_are_found_and_resumed() {
 
     let (tab, _page) = open(&web).await;
     tab.shows("#attention [data-kind=halted_flow]", "order").await;
+    tab.shows("#tiles [data-key=Retrying]", " halted").await;
     fits_every_screen(&tab, "overview").await;
 
     tab.view("jobs").await;

@@ -21,6 +21,8 @@ use crate::store::{AttemptError, JobSummary, StepRecord};
 pub struct Recording<'a> {
     /// The flow's job.
     pub job: &'a JobSummary,
+    /// The number of the current run, from 1.
+    pub run: u32,
     /// The stored steps, with the batches of notes.
     pub steps: &'a [StepRecord],
     /// Their times.
@@ -61,7 +63,7 @@ impl Recording<'_> {
             }
             bars.extend([bar].into_iter().chain(registration).map(|bar| (at_ms, bar)));
         }
-        bars.extend(self.ties.iter().filter_map(|it| Some((it.at_ms, self.signal(it)?))));
+        bars.extend(self.signals().into_iter().map(|bar| (bar.start_ms, bar)));
         if let Some(Culprit { step, ran_ms }) = &self.culprit
             && !names.contains(step)
             && let Some(failure) = self.errors.last()
@@ -98,7 +100,8 @@ impl Recording<'_> {
         let moment = |kind, status| Bar::moment(kind, &step.name, status, step.at_ms);
         if *step.name == *DEADLINE_STEP {
             let bar = moment(BarKind::Deadline, BarStatus::Registered);
-            return (Bar { due_ms: result.parse().ok(), ..bar }, None);
+            let due_ms = result.parse::<u64>().ok().filter(|_| !self.job.state.is_final());
+            return (Bar { due_ms, ..bar }, None);
         }
         let has_undo =
             times.has_undo || !family.of(&Source::of_step(&step.name, Tie::Undo)).is_empty();
@@ -171,6 +174,31 @@ impl Recording<'_> {
         Some(bar)
     }
 
+    /// Returns the signals of this run, oldest first.
+    ///
+    /// The mailbox also has the signals that earlier runs have received, to recognise their repeats.
+    /// Waits take the oldest signal first, so those of this run are the newest read ones of each name.
+    fn signals(&self) -> Vec<Bar> {
+        let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
+        let mut answers = BTreeMap::<Source, usize>::new();
+        for answer in self.steps.iter().filter_map(arrival) {
+            *answers.entry(answer.source).or_default() += 1;
+        }
+        let mut bars = Vec::new();
+        for entry in self.ties.iter().rev() {
+            match answers.get_mut(&entry.source) {
+                _ if self.run <= 1 || !entry.is_read => {}
+                Some(left) if *left > 0 => *left -= 1,
+                _ if entry.at_ms <= began_ms => continue,
+                // A signal that did not decode is read, but answers no wait.
+                _ => {}
+            }
+            bars.extend(self.signal(entry));
+        }
+        bars.reverse();
+        bars
+    }
+
     fn signal(&self, entry: &Tied) -> Option<Bar> {
         let status = match (entry.is_read, self.job.state.is_final()) {
             (true, _) => BarStatus::Received,
@@ -235,9 +263,12 @@ impl Recording<'_> {
         let is_unfinished = |step: &&StepRecord| step.error.as_deref() == Some(UNFINISHED);
         let culprit = newest_first().find(is_named).or_else(|| newest_first().find(is_unfinished));
         let step = culprit.or_else(|| newest_first().next())?;
+        let times = self.times.get(&step.name).copied().unwrap_or_default();
+        let is_abandoned = step.result.is_none()
+            && self.without_result(step, times).status == BarStatus::Abandoned;
         Some(StopPoint {
             step: step.name.clone(),
-            is_after: culprit.is_none() && step.awaits.is_empty(),
+            is_after: culprit.is_none() && step.awaits.is_empty() && !is_abandoned,
         })
     }
 }
@@ -247,4 +278,90 @@ fn compensation(entry: &Tied) -> Option<Bar> {
     let name = entry.source.0.strip_prefix("undo ")?;
     let bar = Bar::moment(BarKind::Compensation, name, BarStatus::Deleted, entry.ready_ms?);
     Some(Bar { job: entry.id.parse().ok(), ..bar })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::JobId;
+    use crate::store::mailbox::Arrival;
+
+    /// Traces a flow that has ended at 100 ms, if its state is final.
+    fn trace(state: JobState, run: u32, steps: &[StepRecord], ties: &[Tied]) -> Trace {
+        let job = JobSummary {
+            id: JobId::from_bytes([1; 16]),
+            handler: "order".parse().unwrap(),
+            tenant: "acme".parse().unwrap(),
+            key: None,
+            priority: 0,
+            state,
+            attempts: 1,
+            max_attempts: 1,
+            accepted_ms: 0,
+            due_in: None,
+            finished_ms: state.is_final().then_some(100),
+            owner: None,
+            error: Some("too late".into()),
+        };
+        let recording = Recording {
+            job: &job,
+            run,
+            steps,
+            times: &BTreeMap::new(),
+            ties,
+            errors: &[],
+            attempts: &[],
+            culprit: None,
+            busy: &BTreeSet::new(),
+            is_retry_refused: false,
+        };
+        recording.trace()
+    }
+
+    fn sleep(left_ms: u64) -> StepRecord {
+        StepRecord::new("nap".into(), 1, 10, None, Some(left_ms))
+    }
+
+    #[test]
+    fn a_finished_flow_has_no_deadline_ahead() {
+        let steps = [StepRecord::new(DEADLINE_STEP.into(), 1, 10, Some("500".into()), None)];
+        assert_eq!(trace(JobState::Scheduled, 1, &steps, &[]).bars[0].due_ms, Some(500));
+        for state in [JobState::Succeeded, JobState::Dead, JobState::Cancelled] {
+            assert_eq!(trace(state, 1, &steps, &[]).bars[0].due_ms, None);
+        }
+    }
+
+    #[test]
+    fn a_flow_stops_after_a_sleep_only_if_the_sleep_has_ended() {
+        for (left_ms, is_after) in [(0, true), (900, false)] {
+            let stop = trace(JobState::Dead, 1, &[sleep(left_ms)], &[]).stop;
+            assert_eq!(stop, Some(StopPoint { step: "nap".into(), is_after }));
+        }
+    }
+
+    #[test]
+    fn signals_that_earlier_runs_have_received_are_omitted() {
+        let source = Source("signal paid".into());
+        let signal = |at_ms: u64, is_read: bool| Tied {
+            source: source.clone(),
+            id: at_ms.to_string(),
+            at_ms,
+            ready_ms: Some(at_ms),
+            is_read,
+            is_attached: false,
+            state: None,
+            is_halted: false,
+        };
+        let shown = |run: u32, steps: &[StepRecord], ties: &[Tied]| -> Vec<u64> {
+            let bars = trace(JobState::Scheduled, run, steps, ties).bars;
+            bars.iter().filter(|it| it.kind == BarKind::Signal).map(|it| it.start_ms).collect()
+        };
+        let answer = Arrival::json(&source, &["1".into()]);
+        let wait = StepRecord::new("pay".into(), 1, 10, Some(answer), None);
+        let early = [signal(1, true), signal(2, true), signal(3, false)];
+        assert_eq!(shown(1, &[], &early), [1, 2, 3]);
+        assert_eq!(shown(2, &[], &early), [3]);
+        assert_eq!(shown(2, &[wait], &early), [2, 3]);
+        assert_eq!(shown(2, &[sleep(0)], &[signal(1, true), signal(11, true)]), [11]);
+    }
 }

@@ -23,9 +23,9 @@ function tiles({ totals, queues, nodes }) {
   /** @type {Record<Counted, string>} */
   const notes = {
     due: oldest > 0 ? `oldest ${span(oldest)}` : "ready to start",
-    scheduled: "for later",
+    scheduled: "for later, or waiting",
     running: `the nodes have ${whole(slots)} slots`,
-    retrying: "backing off",
+    retrying: totals.halted ? `${whole(totals.halted)} halted` : "backing off",
     dead: "given up",
   };
   /** @type {(title: string, url: string, figure: string, note: string, colour?: string) => import("preact").ComponentChildren} */
