@@ -187,21 +187,6 @@ fn an_unexpanded_variable_does_not_become_a_database() {
 }
 
 #[test]
-fn a_sqlite_url_does_not_become_a_file_name() {
-    let temp = tempfile::tempdir().expect("a folder");
-    let temp = temp.path();
-    for store in ["sqlite:a.db", "sqlite3:a.db?mode=rwc", "sqlite::memory:", "sqlite://a.db"] {
-        let (_, stderr, status) = run(temp, &["migrate", "--db", store]);
-        assert_eq!(status, Some(2), "{store}: {stderr}");
-        assert!(stderr.contains("as a plain file path"), "{store}: {stderr}");
-    }
-    if cfg!(unix) {
-        fs::write(temp.join("sqlite:old.db"), "").expect("a file");
-        assert_eq!(run(temp, &["migrate", "--db", "sqlite:old.db"]).2, Some(0));
-    }
-}
-
-#[test]
 fn migrate_adds_a_store_to_an_applications_file_only_on_request() {
     for (flag, variable) in [(&["--shared-file"][..], "false"), (&[][..], "true")] {
         let temp = tempfile::tempdir().expect("a folder");

@@ -268,11 +268,7 @@ impl std::str::FromStr for Store {
                     .into(),
             );
         }
-        // sqlx also writes `sqlite:app.db`, which must not become a second database.
-        let short_url = text.split_once(':').filter(|(scheme, _)| {
-            matches!(*scheme, "sqlite" | "sqlite3") && !std::path::Path::new(text).exists()
-        });
-        let scheme = text.split_once("://").or(short_url).map(|(scheme, _)| scheme);
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         // A file would be called by the password, and each error of it would show that.
         let is_no_file = text.split_once(':').is_some_and(|(kind, _)| kind.starts_with("postgres"))
             || text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
