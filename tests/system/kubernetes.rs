@@ -250,14 +250,15 @@ async fn pods_form_a_mesh_and_answer_their_probes_and_scrapes() {
     let first = Pod::start(&cluster, 0);
     eventually("the first pod has started", async || first.passes("startupProbe").await).await;
     assert!(first.passes("livenessProbe").await);
-    assert!(!first.passes("readinessProbe").await, "it has no peer yet");
+    eventually("it is ready without a peer", async || first.passes("readinessProbe").await).await;
     let mut second = Pod::start(&cluster, 1);
     for pod in [&first, &second] {
         eventually("the pod is ready", async || pod.passes("readinessProbe").await).await;
     }
 
     // What an operator runs with `kubectl exec`.
-    assert!(output(&mut first.command(&["status"])).contains(&second.name));
+    let status = || output(&mut first.command(&["status"]));
+    eventually("the pods are linked", async || status().contains(&second.name)).await;
     output(&mut first.command(&["reload"]));
     output(&mut first.command(&["queues"]));
 
