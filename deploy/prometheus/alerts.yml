@@ -235,6 +235,14 @@ groups:
           summary: Flows are halted, and wait for an operator
           action: Read the errors with `meshwork jobs --halted`, fix the cause, and run `meshwork retry --halted`. Cancel a flow to compensate it instead.
 
+      - alert: MeshworkCompensationDead
+        expr: max(meshwork_attention{kind="dead_compensation"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A compensation is dead, so a step of a flow has not been undone
+          action: Run `meshwork status` to find the job and its error. Fix the cause and retry it, as `meshwork runbook dead-compensation` explains.
+
       # The search for such actors is bounded, so a single count may miss them.
       - alert: MeshworkActorsUnreadable
         expr: max(max_over_time(meshwork_unreadable_actors[3m])) > 0

@@ -226,7 +226,11 @@ tests:
       - {series: 'meshwork_attention{kind="blocked_key"}', values: 1+0x20 0+0x5}
       - {series: 'meshwork_attention{kind="stalled_queue"}', values: 1+0x20 0+0x5}
       - {series: 'meshwork_attention{kind="absent_singleton"}', values: 1+0x20 0+0x5}
+      - {series: 'meshwork_attention{kind="dead_compensation"}', values: 1+0x20 0+0x5}
     promql_expr_test:
+      - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkCompensationDead",alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{}', value: 1}]
       - expr: count without (alertname, alertstate, severity) (ALERTS{alertname="MeshworkJobsStuck",alertstate="firing"})
         eval_time: 1m
         exp_samples: []

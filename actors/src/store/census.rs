@@ -86,6 +86,11 @@ async fn examine(
             stuck::add_failing(findings, &record);
         }
     }
+    for (job, stop) in stuck::stopped(suspects) {
+        if let Some(record) = unless_damaged(store.call(ReadJob { job }).await)? {
+            stuck::add_stopped(findings, &record, stop);
+        }
+    }
     let jobs = stuck::behind(suspects);
     if !jobs.is_empty() {
         let fronts = stuck::fronts(unless_damaged(store.call(ReadWaits { jobs }).await)?);

@@ -13,8 +13,11 @@ use crate::store::stuck::Suspect;
 
 /// Adds one item for each type of the actors whose first messages show an unreadable state.
 pub fn add_unreadable(findings: &mut Findings, suspects: &[Suspect]) {
-    let errors: BTreeMap<_, _> =
-        suspects.iter().filter_map(|it| it.key.as_ref().zip(it.error.as_ref())).collect();
+    let errors: BTreeMap<_, _> = suspects
+        .iter()
+        .filter(|it| it.stop.is_none())
+        .filter_map(|it| it.key.as_ref().zip(it.error.as_ref()))
+        .collect();
     findings.unreadable_actors = errors.len() as u64;
     let mut types = BTreeMap::new();
     for ((tenant, address), error) in errors {

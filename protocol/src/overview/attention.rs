@@ -76,6 +76,8 @@ pub enum AttentionKind {
     StalledQueue,
     /// A singleton that has run before is not running on any node.
     AbsentSingleton,
+    /// A compensation is dead, so a step of its flow has not been undone.
+    DeadCompensation,
 }
 
 impl AttentionKind {
@@ -104,6 +106,7 @@ impl AttentionKind {
             Self::BlockedKey,
             Self::StalledQueue,
             Self::AbsentSingleton,
+            Self::DeadCompensation,
         ])
     }
 
@@ -126,6 +129,7 @@ impl AttentionKind {
             Self::BlockedKey => "blocked_key",
             Self::StalledQueue => "stalled_queue",
             Self::AbsentSingleton => "absent_singleton",
+            Self::DeadCompensation => "dead_compensation",
         }
     }
 }

@@ -10,6 +10,12 @@ pub const STUCK_DEPTH_MIN: usize = 4;
 /// The most failing jobs that are read whole. Each takes a request.
 pub const FAILING_READ_MAX: usize = 40;
 
+/// The most halted flows, and the most dead compensations, whose errors are read. Each takes a request.
+pub const STOPPED_READ_MAX: usize = 20;
+
+/// The most compensations that are checked of those that have ever died. Each takes an index lookup.
+pub const COMPENSATIONS_READ_MAX: usize = 5_000;
+
 /// The most serial keys whose first jobs are read. They share two requests.
 pub const KEYS_READ_MAX: usize = 100;
 

@@ -1,4 +1,4 @@
-//! Finds the jobs that keep failing, and those behind a serial key whose first job stands still.
+//! Finds the jobs that keep failing, wait for an operator, or are behind a serial key that stands still.
 //!
 //! [`requests`] lists suspects from the fronts of the indexes. A few of each lane are then read closely, so
 //! the cost depends neither on the number of stuck jobs nor on that of sleeping flows.
@@ -9,14 +9,14 @@ use std::time::Duration;
 use super::attention::{Attention, AttentionKind, Urgency};
 use super::count::{Budget, Findings};
 use super::limits::{
-    BLOCKER_SEEN_MS, BUDGET_PER_STUCK_ROW, FAILING_READ_MAX, KEYS_READ_MAX, QUOTED_BYTES_MAX,
-    STUCK_AFTER_MS, STUCK_DEPTH_MIN, STUCK_FAILURES,
+    BLOCKER_SEEN_MS, BUDGET_PER_STUCK_ROW, COMPENSATIONS_READ_MAX, FAILING_READ_MAX, KEYS_READ_MAX,
+    QUOTED_BYTES_MAX, STOPPED_READ_MAX, STUCK_AFTER_MS, STUCK_DEPTH_MIN, STUCK_FAILURES,
 };
 use crate::durable::{UNREADABLE, type_of};
 use crate::id::{JobId, QueueName};
 use crate::job::JobState;
 use crate::store::census::{LANES_MAX, Lane};
-use crate::store::stuck::{FindStuck, Suspect};
+use crate::store::stuck::{FindStuck, Stop, Suspect};
 use crate::store::waits::Wait;
 use crate::store::{FoundJob, JobRecord, JobStatus};
 
@@ -32,6 +32,7 @@ pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
         depth,
         held_max: if nth == 0 { rows } else { 0 },
         failed_max: if nth == 0 { rows / 4 } else { 0 },
+        compensations_max: if nth == 0 { COMPENSATIONS_READ_MAX } else { 0 },
     };
     (0..lanes.len().div_ceil(LANES_MAX).max(1)).map(request).collect()
 }
@@ -52,7 +53,8 @@ fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId>
 /// those with the fewest, whose failures may use none.
 pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
     let mut lanes = BTreeMap::<i64, Vec<&Suspect>>::new();
-    for it in suspects.iter().filter(|it| !it.is_behind && it.error.is_none()) {
+    for it in suspects.iter().filter(|it| !it.is_behind && it.stop.is_none() && it.error.is_none())
+    {
         lanes.entry(it.lane).or_default().push(it);
     }
     let chosen = lanes.values().flat_map(|jobs| {
@@ -61,6 +63,20 @@ pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
         most.filter(|it| it.attempts >= STUCK_FAILURES && most != fewest).into_iter().chain(fewest)
     });
     evenly(chosen, FAILING_READ_MAX)
+}
+
+/// Chooses the jobs for [`add_stopped`]: a halted flow and a dead compensation of each lane.
+pub fn stopped(suspects: &[Suspect]) -> Vec<(JobId, Stop)> {
+    let mut chosen = Vec::new();
+    for stop in [Stop::Halted, Stop::DeadCompensation] {
+        let mut lanes = BTreeMap::<i64, JobId>::new();
+        for it in suspects.iter().filter(|it| it.stop == Some(stop)) {
+            let newest = lanes.entry(it.lane).or_insert(it.job);
+            *newest = it.job.max(*newest);
+        }
+        chosen.extend(lanes.into_values().take(STOPPED_READ_MAX).map(|job| (job, stop)));
+    }
+    chosen
 }
 
 /// Chooses one waiting job of each serial key.
@@ -126,6 +142,39 @@ pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
         ..Attention::new(AttentionKind::StuckJob, urgency, message)
     };
     add(findings, item);
+}
+
+/// Reports a dead compensation, or adds the error of a halted flow to the item that counts it.
+pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
+    let JobRecord { summary: job, spec, .. } = record;
+    findings.cost_max += Duration::from_micros(500);
+    let (id, handler) = (job.id, &job.handler);
+    let queue = spec.terms.queue.clone().unwrap_or_else(QueueName::default_queue);
+    // The error comes last, because redaction cuts it off.
+    let error = job.error.as_deref().unwrap_or("none");
+    let error = &error[..error.floor_char_boundary(QUOTED_BYTES_MAX)];
+    if stop == Stop::DeadCompensation && job.state == JobState::Dead {
+        let message = format!(
+            "Compensation {id} of handler {handler} is dead in queue {queue}, so a step of its flow has not \
+             been undone. Fix the cause and retry it, or undo the step yourself and delete the job; see \
+             docs/RUNBOOK.md#dead-compensation. Its last error: {error}"
+        );
+        let item = Attention::new(AttentionKind::DeadCompensation, Urgency::Critical, message);
+        add(
+            findings,
+            Attention { queue: Some(queue), handler: Some(handler.clone()), job: Some(id), ..item },
+        );
+    } else if stop == Stop::Halted && job.is_halted() {
+        let counted = findings.attention.iter_mut().find(|it| {
+            it.kind == AttentionKind::HaltedFlow
+                && it.handler.as_ref() == Some(handler)
+                && it.queue.as_ref() == Some(&queue)
+        });
+        if let Some(item) = counted {
+            item.job = Some(id);
+            item.message = format!("{} The error of one flow: {error}", item.message);
+        }
+    }
 }
 
 /// Keeps the items of [`add_blocking`] only for jobs that have long been among the `previous` blockers, and

@@ -59,6 +59,7 @@ const OTHER_ROWS: &str = "
     INSERT INTO meshwork.holds VALUES (gen_random_uuid(), 't', 'k');
     INSERT INTO meshwork.undo_waits VALUES (gen_random_uuid(), gen_random_uuid(), 0);
     INSERT INTO meshwork.undoers VALUES (gen_random_uuid(), 't', 'k');
+    INSERT INTO meshwork.dead_undos VALUES (gen_random_uuid());
     INSERT INTO meshwork.timers VALUES (gen_random_uuid(), 0, 0, 't', 'k');
     INSERT INTO meshwork.output VALUES (gen_random_uuid(), 1, 65, true, '{}');
     INSERT INTO meshwork.parcels VALUES ('a', 1, 'b', 0, 'x');

@@ -1,7 +1,7 @@
 //! Executes [`FindStuck`].
 
 use meshwork_protocol::store::limits::HALT_HORIZON;
-use meshwork_protocol::store::stuck::{FindStuck, Suspect};
+use meshwork_protocol::store::stuck::{FindStuck, Stop, Suspect};
 use tokio_postgres::Row;
 
 use super::reads::Read;
@@ -12,16 +12,23 @@ use super::step::{Step, step};
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,
-        CASE WHEN strpos(s.error, $1) > 0 THEN s.error END
+        CASE WHEN strpos(s.error, $1) > 0 THEN s.error END, s.state = {DEAD},
+        s.state = {FAILED} AND NOT s.is_behind AND s.due_ms > (SELECT steady_ms FROM c) + $7
     FROM (
         (SELECT s.*, false AS is_behind FROM meshwork.job_states s WHERE s.state = {CLAIMED} ORDER BY s.owner LIMIT $5)
         UNION ALL SELECT f.*, false FROM c CROSS JOIN (
             SELECT s.* FROM meshwork.job_states s WHERE s.state >= {FAILED} ORDER BY s.seq DESC LIMIT $6
         ) f WHERE f.state = {FAILED} AND f.due_ms <= c.steady_ms + $7
+        UNION ALL SELECT u.*, false FROM (SELECT job FROM meshwork.dead_undos ORDER BY job DESC LIMIT $8) d
+        CROSS JOIN LATERAL (SELECT s.* FROM meshwork.job_states s WHERE s.id = d.job OFFSET 0) u WHERE u.state = {DEAD}
         UNION ALL SELECT w.* FROM c CROSS JOIN unnest($3::integer[]) l(lane) CROSS JOIN LATERAL (
             (
                 SELECT s.*, false FROM meshwork.job_states s
                 WHERE s.state = {QUEUED} AND s.handler + 0 = l.lane ORDER BY s.priority DESC, s.tenant, s.due_ms LIMIT $4
+            ) UNION ALL (
+                SELECT s.*, false FROM meshwork.job_states s
+                WHERE s.state IN ({SCHEDULED}, {FAILED}) AND s.handler = l.lane AND s.due_by = {STEADY_CLOCK}
+                    AND s.due_ms > c.steady_ms + $7 ORDER BY s.due_ms LIMIT $4
             ) UNION ALL SELECT n.* FROM (
                 VALUES ({STEADY_CLOCK}, c.steady_ms + $7), ({BEHIND} | {STEADY_CLOCK}, c.steady_ms - $2), ({BEHIND}, c.unix_ms - $2)
             ) r(due_by, until_ms) CROSS JOIN LATERAL (
@@ -40,6 +47,11 @@ fn suspect(row: &Row) -> Result<Suspect, RowError> {
         attempts: u32::try_from(row.try_get::<_, i64>(2)?).unwrap_or(0),
         backs_off: row.try_get(3)?,
         is_behind: row.try_get(4)?,
+        stop: if row.try_get::<_, bool>(8)? {
+            Some(Stop::DeadCompensation)
+        } else {
+            row.try_get::<_, bool>(9)?.then_some(Stop::Halted)
+        },
         key: text(5)?.zip(text(6)?),
         error: text(7)?.map(Into::into),
     })
@@ -59,7 +71,8 @@ impl Read for FindStuck {
             depth,
             held,
             failed,
-            millis(HALT_HORIZON)
+            millis(HALT_HORIZON),
+            self.compensations_max as i64
         )
     }
 

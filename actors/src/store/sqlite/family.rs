@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_protocol::id::{JobId, NodeId};
-use meshwork_protocol::job::JobSpec;
+use meshwork_protocol::job::{JobSpec, JobState};
 use meshwork_protocol::store::mailbox::{Parting, Source, Tie, chain, outcome_json};
 use meshwork_protocol::store::{Insert, Inserted, NewJob, SaveStep};
 use rusqlite::{OptionalExtension, Row};
@@ -42,6 +42,8 @@ pub(super) const FINISHED: &str = "
     FROM job_states s CROSS JOIN jobs j ON j.seq = s.seq WHERE s.seq = ?1 AND s.finished_ms IS NOT NULL";
 pub(super) const REPORT: &str = "
     UPDATE meshwork_mail SET ready_ms = ?2, payload = ?3 WHERE child = ?1 AND ready_ms IS NULL RETURNING job, source";
+const NOTE_DEAD_COMPENSATION: &str = "
+    INSERT OR IGNORE INTO meshwork_dead_undos (seq) SELECT ?1 FROM meshwork_undo_waits WHERE job = ?2 AND nth > 0";
 const REOPEN: &str =
     "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
@@ -160,6 +162,9 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
             Vec::new()
         }
     };
+    if job.state == JobState::Dead {
+        tx.connection.prepare_cached(NOTE_DEAD_COMPENSATION)?.execute((seq, job.id.as_bytes()))?;
+    }
     advance(tx, seq, job.id)?;
     Ok(cancelled)
 }

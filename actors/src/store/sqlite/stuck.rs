@@ -2,7 +2,7 @@
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::census::distant_ms;
-use meshwork_protocol::store::stuck::{FindStuck, Suspect};
+use meshwork_protocol::store::stuck::{FindStuck, Stop, Suspect};
 use rusqlite::{Params, Row};
 
 use super::columns::number;
@@ -33,6 +33,13 @@ const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED
 /// `?5` is whether `?4` is a time of the monotonic clock.
 const IN_BEHIND: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " BEHIND " + ?5 AND due_ms <= ?4"]
     "serial_key IS NOT NULL");
+const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms > ?4"]
+    "state = " FAILED);
+const DEAD_COMPENSATIONS: &str = sql!("
+    SELECT (SELECT id FROM jobs j WHERE j.seq = s.seq), s.handler, s.attempts, 0, s.tenant, s.serial_key,
+        iif(instr(s.error, ?1), s.error, NULL)
+    FROM (SELECT seq FROM meshwork_dead_undos ORDER BY seq DESC LIMIT ?2) d
+    CROSS JOIN job_states s ON s.seq = d.seq WHERE s.state = " DEAD);
 
 fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
     let text = |at: usize| row.get::<_, Option<String>>(at);
@@ -42,6 +49,7 @@ fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
         attempts: row.get(2)?,
         backs_off: row.get(3)?,
         is_behind,
+        stop: None,
         key: text(4)?.zip(text(5)?),
         error: text(6)?.map(Into::into),
     })
@@ -61,7 +69,13 @@ impl Operation for FindStuck {
         let (text, depth, halted_ms) = (self.text, self.depth as i64, number(distant_ms(tx.now)));
         let mut found = all(tx, IN_HELD, (text, self.held_max as i64), false)?;
         found.extend(all(tx, IN_SET_ASIDE, (text, self.failed_max as i64, halted_ms), false)?);
+        let dead = all(tx, DEAD_COMPENSATIONS, (text, self.compensations_max as i64), false)?;
+        found.extend(
+            dead.into_iter().map(|it| Suspect { stop: Some(Stop::DeadCompensation), ..it }),
+        );
         for lane in &self.lanes {
+            let halted = all(tx, HALTED, (text, depth, lane.id, halted_ms), false)?;
+            found.extend(halted.into_iter().map(|it| Suspect { stop: Some(Stop::Halted), ..it }));
             found.extend(all(tx, IN_QUEUED, (text, depth, lane.id), false)?);
             found.extend(all(tx, IN_LATER, (text, depth, lane.id, halted_ms), false)?);
             for (now_ms, is_steady) in [(tx.now.steady_ms, true), (tx.now.unix_ms, false)] {

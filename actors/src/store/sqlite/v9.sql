@@ -54,6 +54,9 @@ CREATE TABLE meshwork_undoers (
 ) STRICT;
 CREATE INDEX meshwork_undoer_keys ON meshwork_undoers (tenant, serial_key);
 
+-- The compensations that have ever died. A row lives as long as its job, because a retry may die too.
+CREATE TABLE meshwork_dead_undos (seq INTEGER PRIMARY KEY) STRICT;
+
 -- The timers of each actor, with their original due times. `seq` is that of the job, and the row lives as long.
 CREATE TABLE meshwork_timers (
     tenant TEXT NOT NULL,

@@ -8,7 +8,7 @@ use crate::store::claims::DueSet;
 use crate::store::clock::{ClockKind, DueTime, StoreTime};
 use crate::store::error::StoreResult;
 use crate::store::queues::{HandlerQueue, unless_default};
-use crate::store::stuck::{FindStuck, Suspect};
+use crate::store::stuck::{FindStuck, Stop, Suspect};
 
 /// The table has no index of failed jobs, so it tries this many of the newest jobs for each.
 const TRIES_PER_FAILED: usize = 32;
@@ -21,6 +21,7 @@ fn suspect(row: &Row, text: &str, is_behind: bool) -> Suspect {
         attempts: row.attempts,
         backs_off: row.state == JobState::Failed,
         is_behind,
+        stop: None,
         key: serial.map(|key| (row.spec.tenant.as_str().to_owned(), key.to_owned())),
         error: row.error.as_deref().filter(|it| it.contains(text)).map(Into::into),
     }
@@ -38,6 +39,12 @@ impl Apply<FindStuck> for JobTable {
         let newest = (0..=self.next_seq).rev().take(TRIES_PER_FAILED * m.failed_max);
         let mut seqs: Vec<u64> = newest.filter(backs_off).take(m.failed_max).collect();
         seqs.extend(self.held.values().flatten().take(m.held_max));
+        let stopped = |seq: &u64, state: JobState, stop: Stop| {
+            let row = self.rows.get(seq).filter(|row| row.state == state)?;
+            Some(Suspect { stop: Some(stop), ..suspect(row, m.text, false) })
+        };
+        let died = self.unwindings.died.iter().rev().take(m.compensations_max);
+        found.extend(died.filter_map(|seq| stopped(seq, JobState::Dead, Stop::DeadCompensation)));
         for (handler, queue) in
             m.lanes.iter().filter_map(|it| it.handler.clone().zip(it.queue.clone()))
         {
@@ -50,6 +57,16 @@ impl Apply<FindStuck> for JobTable {
                 .into_iter()
                 .flat_map(|jobs| jobs.range(at(0, 0)..=at(halted_ms, u64::MAX)));
             seqs.extend(later.map(|(_, seq)| *seq).take(m.depth));
+            let distant = self
+                .later
+                .get(&of)
+                .into_iter()
+                .flat_map(|jobs| jobs.range(at(halted_ms + 1, 0)..=at(u64::MAX, u64::MAX)));
+            found.extend(
+                distant
+                    .take(m.depth)
+                    .filter_map(|(_, seq)| stopped(seq, JobState::Failed, Stop::Halted)),
+            );
             for seq in self.behind.get(&of).into_iter().flatten().take(m.depth) {
                 let row = &self.rows[seq];
                 let due_for_ms = now.by(row.due.clock).saturating_sub(row.due.ms);

@@ -106,6 +106,12 @@ impl JobTable {
     /// Gives the next compensation of a finished job its turn. If the job has nothing left to wait for,
     /// releases its hold and does the same for the flows that wait for it.
     pub(super) fn advance(&mut self, now: StoreTime, job: JobId) {
+        if self.unwindings.is_in_line(&job)
+            && let Some(&seq) = self.seqs.get(&job)
+            && self.rows[&seq].state == JobState::Dead
+        {
+            self.unwindings.died.insert(seq);
+        }
         let mut flows = BTreeSet::from([job]);
         while let Some(flow) = flows.pop_first() {
             if let Some(compensation) = self.unwindings.turn(&flow) {

@@ -19,6 +19,8 @@ pub(super) struct Unwindings {
     awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
     undoers: BTreeMap<u64, Option<SerialKey>>,
     undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
+    /// The seqs of the stored compensations that have ever died.
+    pub(super) died: BTreeSet<u64>,
 }
 
 impl Unwindings {

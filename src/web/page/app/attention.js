@@ -33,7 +33,9 @@ function remedies({ kind, queue, handler, node, schedule, limit, actor, job }, o
     case "failing_queue":
       return [link("Show jobs", "jobs", { status: "retrying,dead", queue })];
     case "halted_flow":
-      return [link("Show flows", "jobs", { status: "retrying", halted: "true", queue, handler })];
+      return [link("Show flows", "jobs", { status: "retrying", halted: "true", queue, handler }), example];
+    case "dead_compensation":
+      return [example, link("Show all dead", "jobs", { status: "dead", queue, handler })];
     case "unreadable_actor":
       return [link("Show actors", "actors", { name: actor }), link("Show messages", "jobs", { status: "due,running,retrying", error: `the state of \`${actor}/` })];
     case "failing_singleton":

@@ -26,7 +26,7 @@ function find(event) {
 }
 
 const idForm = () => h("form", { id: "by-id", role: "search", onSubmit: find },
-  h("input", { name: "id", required: true, pattern: "\\s*[^\\s…].*", title: ID_HINT, "aria-label": FIND_LABEL, placeholder: FIND_LABEL, autocomplete: "off" }),
+  h("input", { name: "id", required: true, pattern: "\\s*[^\\s…].*", title: ID_HINT, "aria-label": FIND_LABEL, placeholder: "Id, key or key=value", autocomplete: "off" }),
   h("button", null, "Find"));
 
 /**

@@ -91,6 +91,7 @@ cases! {
         accepting_needs_no_lease_but_claiming_does,
     }
     stuck {
+        a_dead_compensation_is_reported_until_it_is_retried_or_deleted,
         a_job_that_keeps_failing_is_found_among_sleeping_ones,
         a_key_is_blocked_only_by_a_job_that_is_not_about_to_run,
         a_singleton_without_a_node_is_reported_until_it_is_dismissed,

@@ -10,10 +10,12 @@ use meshwork_protocol::overview::actors::add_absent;
 use meshwork_protocol::overview::count::{Budget, Findings};
 use meshwork_protocol::overview::{AttentionKind, Urgency};
 use meshwork_protocol::store::Ended;
+use meshwork_protocol::store::mailbox::Tie;
 use meshwork_protocol::store::turns::{CommitTurn, State};
 
 use super::actor_fixtures::put;
 use super::fixtures::*;
+use super::flow_fixtures::*;
 use super::search::delayed;
 use crate::stores::hosted::message;
 use crate::stores::*;
@@ -95,4 +97,37 @@ pub(super) async fn a_singleton_without_a_node_is_reported_until_it_is_dismissed
     assert_eq!(absent().await, "crashed released");
     assert_eq!(t.admin().resume_singleton("released").await, Ok(Some(true)));
     assert_eq!(absent().await, "crashed");
+}
+
+pub(super) async fn a_dead_compensation_is_reported_until_it_is_retried_or_deleted(t: Subject) {
+    let a = begin(&t, [spec(1)]).await;
+    let kill = async |n: u64| {
+        let claim = claim_due(&t.store, &a, 1).await[0].claim();
+        assert_eq!(claim.job, id(n));
+        start(&t.store, &a, vec![claim]).await;
+        finish(&t.store, vec![Ended { claim, disposition: Disposition::Dead("why".into()) }]).await;
+    };
+    tie(&t, claim(1, 1), "refund", Tie::Undo, vec![spec(2)]).await;
+    die(&t, 1).await;
+    assert_eq!(items(&t).await, []);
+    kill(2).await;
+    delete(&t, 1).await;
+    for n in 10..20 {
+        put(&t, [spec(n)]).await;
+        kill(n).await;
+    }
+    let reported = [(AttentionKind::DeadCompensation, Urgency::Critical, Some(id(2)))];
+    assert_eq!(items(&t).await, reported);
+    assert!(census(&t).await.attention[0].message.ends_with("Its last error: why"));
+
+    assert!(retry(&t, 2).await);
+    assert_eq!(items(&t).await, []);
+    kill(2).await;
+    assert_eq!(items(&t).await, reported);
+
+    // A plain job with the same id is no compensation.
+    delete(&t, 2).await;
+    put(&t, [spec(2)]).await;
+    kill(2).await;
+    assert_eq!(items(&t).await, []);
 }

@@ -248,6 +248,9 @@ DECLARE
     entry meshwork.mail;
     entries tid[];
 BEGIN
+    IF OLD.undoes THEN
+        DELETE FROM meshwork.dead_undos d WHERE d.job = OLD.id;
+    END IF;
     IF OLD.has_output THEN
         DELETE FROM meshwork.output o WHERE o.job = OLD.id;
     END IF;

@@ -206,6 +206,10 @@ DECLARE
     next meshwork.undo_waits;
     hold meshwork.holds;
 BEGIN
+    IF it.state = {DEAD} AND it.undoes THEN
+        INSERT INTO meshwork.dead_undos (job)
+        SELECT w.job FROM meshwork.undo_waits w WHERE uuid_send(w.job) = uuid_send(of_flow) AND w.nth > 0 ON CONFLICT DO NOTHING;
+    END IF;
     DELETE FROM meshwork.undoers u WHERE has_ended AND u.job = of_flow;
     SELECT * INTO next FROM meshwork.undo_waits w WHERE w.flow = of_flow ORDER BY w.nth LIMIT 1;
     IF FOUND THEN

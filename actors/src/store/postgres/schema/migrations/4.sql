@@ -28,6 +28,11 @@ CREATE TABLE meshwork.undoers (
 );
 CREATE INDEX undoers_by_key ON meshwork.undoers (tenant, serial_key);
 
+-- The compensations that have ever died. A row lives as long as its job, because a retry may die too.
+CREATE TABLE meshwork.dead_undos (
+    job uuid PRIMARY KEY
+);
+
 -- The output of jobs. Each row is a `Chunk` of `protocol/src/store/output.rs`.
 CREATE TABLE meshwork.output (
     job uuid NOT NULL,
