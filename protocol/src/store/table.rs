@@ -619,6 +619,7 @@ impl JobTable {
         {
             self.note_write(&forgotten);
             self.seqs.remove(&forgotten.spec.id);
+            self.unwindings.died.remove(&oldest);
             self.dead.remove(&(forgotten.finished_ms, oldest));
             self.bursts.remove(oldest, &forgotten);
             self.edges.forget(oldest, forgotten.state);

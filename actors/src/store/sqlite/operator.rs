@@ -68,7 +68,10 @@ const ATTEMPTS: &str = sql!("
         UNION ALL SELECT NULL, attempts, owner, state, started_ms, ran_ms, finished_ms, NULL FROM job_states
         WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" RUNNING ", " SUCCEEDED ", " CANCELLED ") AND replaced_by IS NULL
     ) a CROSS JOIN nodes n ON n.seq = a.node ORDER BY a.token NULLS LAST");
-const REMOVE: [&str; 3] = [
+const REMOVE: [&str; 4] = [
+    // The table is usually empty, and the list is then not parsed.
+    "DELETE FROM meshwork_dead_undos WHERE seq IN (
+        SELECT value FROM json_each(iif(EXISTS (SELECT 1 FROM meshwork_dead_undos), ?1, '[]')))",
     "DELETE FROM attempt_errors WHERE seq IN (SELECT value FROM json_each(?1))",
     "DELETE FROM job_states WHERE seq IN (SELECT value FROM json_each(?1))",
     "DELETE FROM jobs WHERE seq IN (SELECT value FROM json_each(?1))",

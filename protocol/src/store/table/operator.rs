@@ -44,6 +44,7 @@ impl JobTable {
     pub(super) fn remove(&mut self, seq: u64) {
         if let Some(row) = self.take(seq) {
             self.seqs.remove(&row.spec.id);
+            self.unwindings.died.remove(&seq);
             self.edges.forget(seq, row.state);
             self.hand_over(&row);
         }
