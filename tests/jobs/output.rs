@@ -266,7 +266,11 @@ async fn a_full_output_is_an_error_until_the_next_run_displaces_it() {
             cx.emit(&item).await?;
             return cx.emit(&item).await.map(|()| "done".into());
         }
-        while cx.emit(&item).await.is_ok() {}
+        for _ in (0..=OUTPUT_BYTES_MAX).step_by(ITEM_BYTES_MAX) {
+            if cx.emit(&item).await.is_err() {
+                break;
+            }
+        }
         let error = cx.emit(&item).await.unwrap_err();
         assert!(error.is_permanent() && error.message().contains(&OUTPUT_BYTES_MAX.to_string()));
         cx.continue_with(&Flow).await

@@ -44,7 +44,7 @@ impl Admin<'_> {
             retry_refusal = refusal.map(|(_, refusal)| refusal.to_string());
         }
         let mut trace = Trace::default();
-        let culprit = Culprit::of(summary.state, &found.started_attempts);
+        let culprit = Culprit::of(summary, &found.started_attempts);
         if culprit.is_some() || !found.steps.is_empty() || !found.mailbox.is_empty() {
             // The steps come first, so that each has its times and its entries.
             let steps = self.flow(job).await?.steps;

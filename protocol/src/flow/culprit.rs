@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::job::JobState;
+use crate::store::JobSummary;
 use crate::store::attempts::AttemptRecord;
 
 const TARGET: &str = "meshwork::failed_step";
@@ -32,10 +33,12 @@ impl Culprit {
         json!({ "at_ms": at_ms, "level": "INFO", "target": TARGET, "fields": fields }).to_string()
     }
 
-    /// Returns the step at which a job in `state` has stopped, if its last attempt names one.
-    pub fn of(state: JobState, attempts: &[AttemptRecord]) -> Option<Self> {
-        let last =
-            attempts.last().filter(|_| matches!(state, JobState::Failed | JobState::Dead))?;
+    /// Returns the step at which a job has stopped, if its last attempt names one.
+    pub fn of(job: &JobSummary, attempts: &[AttemptRecord]) -> Option<Self> {
+        // A flow that got past its failure and was cancelled in a wait has no error.
+        let has_stopped = matches!(job.state, JobState::Failed | JobState::Dead)
+            || job.state == JobState::Cancelled && job.error.is_some();
+        let last = attempts.last().filter(|_| has_stopped)?;
         let events: Vec<Value> = serde_json::from_str(last.log.as_deref()?).ok()?;
         Self::deserialize(&events.iter().rfind(|it| it["target"] == TARGET)?["fields"]).ok()
     }

@@ -286,9 +286,9 @@ mod tests {
     use crate::id::JobId;
     use crate::store::mailbox::Arrival;
 
-    /// Traces a flow that has ended at 100 ms, if its state is final.
-    fn trace(state: JobState, run: u32, steps: &[StepRecord], ties: &[Tied]) -> Trace {
-        let job = JobSummary {
+    /// Returns a flow that has ended at 100 ms, if its state is final.
+    fn summary(state: JobState) -> JobSummary {
+        JobSummary {
             id: JobId::from_bytes([1; 16]),
             handler: "order".parse().unwrap(),
             tenant: "acme".parse().unwrap(),
@@ -302,7 +302,11 @@ mod tests {
             finished_ms: state.is_final().then_some(100),
             owner: None,
             error: Some("too late".into()),
-        };
+        }
+    }
+
+    fn trace(state: JobState, run: u32, steps: &[StepRecord], ties: &[Tied]) -> Trace {
+        let job = summary(state);
         let recording = Recording {
             job: &job,
             run,
@@ -320,6 +324,17 @@ mod tests {
 
     fn sleep(left_ms: u64) -> StepRecord {
         StepRecord::new("nap".into(), 1, 10, None, Some(left_ms))
+    }
+
+    #[test]
+    fn a_cancelled_flow_keeps_its_failed_step_unless_it_has_resumed() {
+        let culprit = Culprit { step: "ship".into(), ran_ms: Some(5) };
+        let log = Some(format!("[{}]", culprit.event(10)).into());
+        let attempts =
+            [AttemptRecord::new(1, "a".parse().unwrap(), JobState::Failed, [None; 3], log)];
+        let job = summary(JobState::Cancelled);
+        assert_eq!(Culprit::of(&job, &attempts), Some(culprit));
+        assert_eq!(Culprit::of(&JobSummary { error: None, ..job }, &attempts), None);
     }
 
     #[test]
