@@ -32,7 +32,8 @@ struct Reports {
     in_flight: BTreeSet<Claim>,
     /// How many reports were made for followers since the last write.
     announced: BTreeMap<Claim, usize>,
-    /// The attempts whose latest report was over the limit, and is announced with the next write.
+    /// The attempts whose latest report was over the limit, and is announced with the next write or at
+    /// their end.
     withheld: BTreeMap<Claim, Live>,
 }
 
@@ -53,6 +54,16 @@ impl ProgressBoard {
         }
         reports.unwritten.insert(claim, progress);
         self.changed.notify_one();
+    }
+
+    /// Announces the last report of an attempt that has ended, if it was withheld.
+    pub(crate) fn announce_last(&self, claim: Claim) {
+        let mut reports = self.reports();
+        if let Some(live) = reports.withheld.remove(&claim)
+            && let Some(progress) = reports.unwritten.get(&claim)
+        {
+            News::Progress(&progress.to_string()).announce(&live, claim.job);
+        }
     }
 
     /// Waits for a report, and takes all that there are. Call [`rest`](Self::rest) after writing them.
@@ -137,6 +148,7 @@ impl JobContext {
             if let Some(live) = self.0.extensions.get::<Live>()
                 && !live.is_idle()
             {
+                let _ = self.0.steps.has_announced.set(());
                 board.say_and_announce(claim, progress, &live);
             } else {
                 board.say(claim, progress);

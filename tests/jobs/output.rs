@@ -202,14 +202,19 @@ async fn announcements_need_no_poll_and_polls_need_no_announcement() {
 
 #[actix::test]
 async fn the_last_report_of_a_burst_is_announced() {
+    /// A job with this many reports ends right after them.
+    const ENDS_AT: usize = 2 * ANNOUNCED_REPORTS_MAX;
+
     async fn flow(cx: JobContext) -> Result<String, JobError> {
         let total: u64 = cx.key().unwrap().parse().unwrap();
         drop(cx.data::<Arc<Semaphore>>().unwrap().acquire().await?);
         (1..=total).for_each(|done| cx.progress(done, total, ""));
-        pending().await
+        if total == ENDS_AT as u64 { Ok(String::new()) } else { pending().await }
     }
 
-    for total in [ANNOUNCED_REPORTS_MAX, ANNOUNCED_REPORTS_MAX + 1, 5 * ANNOUNCED_REPORTS_MAX] {
+    for total in
+        [ANNOUNCED_REPORTS_MAX, ANNOUNCED_REPORTS_MAX + 1, ENDS_AT, 5 * ANNOUNCED_REPORTS_MAX]
+    {
         let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(0)));
         let mesh = node("a", &log, flow).data(gate.clone()).store(store).start().await.unwrap();
         let key = total.to_string();

@@ -33,6 +33,8 @@ pub struct Steps {
     pub lossy_result: OnceLock<serde_json::Error>,
     /// The output, if this attempt or an earlier one has emitted any.
     pub output: OnceLock<Arc<AttemptOutput>>,
+    /// Set once the attempt has reported progress to followers.
+    pub has_announced: OnceLock<()>,
 }
 
 /// A journal, and what is needed to drive it.

@@ -18,6 +18,7 @@ use super::state::{self, flow, now_ms, store_notes};
 use super::store::{NodeFlows, StepStore};
 use super::undecodable::pass_on;
 use crate::handler::not_begun::not_begun;
+use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError};
 
 /// The outermost layer of every handler.
@@ -34,6 +35,11 @@ pub(crate) fn layer(
         }
         let run = Guarded::new(async { runner.run(cx.0.clone()).await });
         let end = check_result(&cx, run.await.unwrap_or_else(AttemptEnd::Panicked)).await;
+        if cx.0.steps.has_announced.get().is_some()
+            && let Some(board) = cx.0.extensions.get::<ProgressBoard>()
+        {
+            board.announce_last(cx.0.job.claim());
+        }
         if cx.0.steps.get().is_none() && !matches!(end, AttemptEnd::BadArguments(_)) {
             return end;
         }
