@@ -152,8 +152,13 @@ impl Carrier for Route {
             Effect::Unreachable(node, ..) | Effect::Full(node, ..) | Effect::Lost(node) => {
                 self.hub.do_send(LinkLost(node));
             }
+            Effect::Notify(hints) => {
+                // If this fails, the parcels expire and are reported as lost.
+                let sent = self.store.call(hints).into_actor(self);
+                ctx.spawn(sent.map(|_, route, ctx| route.input(Input::Notified, ctx)));
+            }
             // This route is given only payloads.
-            Effect::Notify(_) | Effect::Body(..) | Effect::Watched(..) => {}
+            Effect::Body(..) | Effect::Watched(..) => {}
         }
     }
 }
