@@ -77,7 +77,7 @@ async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle 
         ALTER TABLE meshwork_steps DROP ran_ms; ALTER TABLE meshwork_steps DROP answered_ms; ALTER TABLE meshwork_steps DROP has_undo;
         DROP INDEX meshwork_quiet_waits; DROP INDEX meshwork_changed_steps; ALTER TABLE meshwork_steps DROP is_quiet;
         DROP TABLE meshwork_holds; DROP TABLE meshwork_undo_waits; DROP TABLE meshwork_undoers;
-        DROP TABLE meshwork_dead_undos;
+        DROP TABLE meshwork_dead_undos; ALTER TABLE nodes DROP term_ms;
         DROP TABLE meshwork_timers; DROP INDEX ended; ALTER TABLE job_states DROP is_message;
         CREATE INDEX ended ON job_states (state, finished_ms) WHERE finished_ms IS NOT NULL;
         DROP INDEX meshwork_live_nodes; DROP INDEX meshwork_departed_nodes; DROP INDEX meshwork_announcers;
