@@ -80,34 +80,57 @@ impl<E: Send + 'static, S: Send + 'static> Subscription<E, S> {
     }
 }
 
-impl<E, S> Stream for Subscription<E, S> {
-    type Item = Delivery<E, S>;
+impl<E, S> Subscription<E, S> {
+    #[cold]
+    fn skip(&mut self, event: Item) -> Delivery<E, S> {
+        let expected = std::any::type_name::<E>();
+        tracing::debug!(expected, "skipped an event that cannot be decoded");
+        self.held = Some(event);
+        Delivery::Missed(1)
+    }
 
-    fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
+    #[inline(never)]
+    fn poll_reader(&mut self, task: &mut Context<'_>) -> Poll<Option<Delivery<E, S>>> {
         loop {
-            if let Some(item) = this.held.take() {
-                let snapshot = (this.snapshot)(&item);
-                this.lacks_snapshot = snapshot.is_err();
+            if let Some(item) = self.held.take() {
+                let snapshot = (self.snapshot)(&item);
+                self.lacks_snapshot = snapshot.is_err();
                 if let Ok(snapshot) = snapshot {
                     return Poll::Ready(Some(Delivery::Snapshot(snapshot)));
                 }
             }
-            match ready!(this.reader.poll_next_unpin(task)) {
-                Some(Delivery::Event(item)) if !this.lacks_snapshot => {
-                    if let Ok(event) = (this.event)(&item) {
-                        return Poll::Ready(Some(Delivery::Event(event)));
-                    }
-                    let expected = std::any::type_name::<E>();
-                    tracing::debug!(expected, "skipped an event that cannot be decoded");
-                    this.held = Some(item);
-                    return Poll::Ready(Some(Delivery::Missed(1)));
+            match ready!(self.reader.poll_next_unpin(task)) {
+                Some(Delivery::Event(item)) if !self.lacks_snapshot => {
+                    let event = (self.event)(&item);
+                    return Poll::Ready(Some(
+                        event.map_or_else(|_| self.skip(item), Delivery::Event),
+                    ));
                 }
-                Some(Delivery::Event(item) | Delivery::Snapshot(item)) => this.held = Some(item),
+                Some(Delivery::Event(item) | Delivery::Snapshot(item)) => self.held = Some(item),
                 Some(Delivery::Missed(count)) => return Poll::Ready(Some(Delivery::Missed(count))),
                 None => return Poll::Ready(None),
             }
         }
+    }
+}
+
+impl<E, S> Stream for Subscription<E, S> {
+    type Item = Delivery<E, S>;
+
+    #[inline]
+    fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if this.held.is_none()
+            && !this.lacks_snapshot
+            && let Some(item) = this.reader.buffered()
+        {
+            if let Ok(event) = (this.event)(item) {
+                return Poll::Ready(Some(Delivery::Event(event)));
+            }
+            let item = item.clone();
+            return Poll::Ready(Some(this.skip(item)));
+        }
+        this.poll_reader(task)
     }
 }
 

@@ -31,6 +31,14 @@ pub struct Item {
 }
 
 impl Item {
+    /// Moves to the next item of the batch, if there is one.
+    #[inline]
+    pub(super) fn advance(&mut self) -> bool {
+        let has_next = self.at + 1 < self.batch.len();
+        self.at += usize::from(has_next);
+        has_next
+    }
+
     /// Returns the encoded contents.
     pub fn bytes(&self) -> &[u8] {
         &self.batch[self.at].bytes

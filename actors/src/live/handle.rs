@@ -24,6 +24,9 @@ use super::quota::{Quota, Room};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
 
+/// Each poll uses one of the 128 units of tokio's budget, so a subscriber yields within 1,024 events.
+const EVENTS_PER_POLL: usize = 8;
+
 /// A request to the hub. Each holds a permit or returns one, which bounds their queue.
 pub(super) enum Command {
     Subscribe(Subject, Arc<Feed>, Room),
@@ -280,8 +283,18 @@ pub struct Reader {
     has_begun: bool,
     /// The snapshot that follows a reported gap.
     snapshot: Option<Item>,
-    /// The next event of a batch that is partly delivered.
+    /// The event that was delivered last.
     event: Option<Item>,
+}
+
+impl Reader {
+    /// Lends the next event if it needs no poll, which saves the lock and the reference count.
+    #[inline]
+    pub fn buffered(&mut self) -> Option<&Item> {
+        let event =
+            self.event.as_mut().filter(|it| !(it.at + 1).is_multiple_of(EVENTS_PER_POLL))?;
+        event.advance().then_some(event)
+    }
 }
 
 impl Stream for Reader {
@@ -295,14 +308,16 @@ impl Stream for Reader {
             if let Some(snapshot) = this.snapshot.take() {
                 break Some(Delivery::Snapshot(snapshot));
             }
-            if let Some(event) = this.event.take() {
-                let at = event.at + 1;
-                this.event =
-                    (at < event.batch.len()).then(|| Item { batch: event.batch.clone(), at });
-                break Some(Delivery::Event(event));
+            if let Some(event) = &mut this.event
+                && event.advance()
+            {
+                break Some(Delivery::Event(event.clone()));
             }
+            this.event = None;
             match ready!(this.feed.poll(&mut this.place, task.waker())) {
-                Some(Update::Events(batch)) => this.event = Some(Item { batch, at: 0 }),
+                Some(Update::Events(batch)) => {
+                    break Some(Delivery::Event(this.event.insert(Item { batch, at: 0 }).clone()));
+                }
                 Some(Update::Reset(missed, batch)) => {
                     this.snapshot = Some(Item { at: batch.len() - 1, batch });
                     if std::mem::replace(&mut this.has_begun, true) {
