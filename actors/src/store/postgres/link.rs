@@ -103,7 +103,7 @@ impl Link {
                  current_setting('client_min_messages') = 'error'
              FROM meshwork.store"
         );
-        let row = link.first_row(link.send(&[facts], false).await?)?;
+        let row = link.first_row(link.send(&[facts], false).await?.pop().unwrap_or_default())?;
         database.check(row.try_get(0)?, row.try_get(1)?)?;
         link.needs_begin = row.try_get(2)?;
         if row.try_get(3)? {
@@ -155,14 +155,19 @@ impl Link {
 
     /// Calls a function as a transaction of its own, and returns its row.
     pub(super) async fn call(&self, call: Step<'_>) -> Result<Row, Trouble> {
+        self.first_row(self.call_for_rows(call).await?)
+    }
+
+    /// Calls a function as a transaction of its own, and returns all its rows.
+    pub(super) async fn call_for_rows(&self, call: Step<'_>) -> Result<Vec<Row>, Trouble> {
         if self.connection.is_pooled || self.needs_begin {
             self.begin.set(self.needs_begin.then(|| BEGIN.to_owned()));
             self.has_sent_commit.set(true);
-            return self.first_row(self.send(&[call], self.needs_begin).await?);
+            return Ok(self.send(&[call], self.needs_begin).await?.pop().unwrap_or_default());
         }
         let (statement, (values, _)) = (self.prepare(&call).await?, call.split());
         self.has_sent_commit.set(true);
-        Ok(self.connection.client.query_one(&statement, &values).await?)
+        Ok(self.connection.client.query(&statement, &values).await?)
     }
 
     /// Prepares a statement once. Parsing a call with many parameters is a large part of its cost.
@@ -176,8 +181,8 @@ impl Link {
         Ok(statement)
     }
 
-    fn first_row(&self, rows: Vec<Vec<Row>>) -> Result<Row, Trouble> {
-        let row = rows.into_iter().flatten().next();
+    fn first_row(&self, rows: Vec<Row>) -> Result<Row, Trouble> {
+        let row = rows.into_iter().next();
         Ok(row.ok_or_else(|| self.database.failed("the table `store` is empty"))?)
     }
 

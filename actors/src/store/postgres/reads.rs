@@ -17,7 +17,7 @@ use meshwork_protocol::store::{
 use tokio_postgres::Row;
 
 use super::link::Link;
-use super::rows::{RowError, job_id, number, unsigned, uuid};
+use super::rows::{RowError, job_id, millis, number, unsigned, uuid};
 use super::session::{Access, Session, Tries};
 use super::step::{Step, step};
 use super::task::Task;
@@ -29,11 +29,7 @@ const CLAIMS_OF: &str = "
     FROM meshwork.job_states s
     WHERE s.owner = (SELECT n.seq FROM meshwork.nodes n WHERE n.id = $1 AND n.generation = $2)
         AND s.state = {CLAIMED} ORDER BY s.seq";
-const LOOKUP: &str = "
-    SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause,
-        s.progress
-    FROM unnest($1::uuid[]) WITH ORDINALITY u(id, nth) JOIN meshwork.job_states s ON s.id = u.id
-    ORDER BY u.nth";
+const LOOKUP: &str = "SELECT * FROM meshwork.look_up($1, $2)";
 const PREREQUISITES: &str = "
     SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause, s.progress, p.nth
     FROM meshwork.prerequisites p JOIN meshwork.job_states s ON s.id = p.other
@@ -103,10 +99,13 @@ impl<R: Read> Task for R {
 }
 
 async fn read(session: &mut Session, deadline: Instant, query: &Step<'_>) -> StoreResult<Vec<Row>> {
-    // The server gives up first, so that the connection stays usable.
-    let limit = || deadline.saturating_duration_since(Instant::now()) * 9 / 10;
-    let read = async |link: &Link, _| link.read(query, limit()).await;
+    let read = async |link: &Link, _| link.read(query, server_limit(deadline)).await;
     session.run(&mut Tries::new(Access::Read, deadline), read).await
+}
+
+/// Returns how long the server may take. It gives up first, so that the connection stays usable.
+fn server_limit(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()) * 9 / 10
 }
 
 impl Task for NextDue {
@@ -173,13 +172,16 @@ impl Read for ClaimsOf {
     }
 }
 
-impl Read for Lookup {
-    fn query(&self) -> Step<'_> {
-        step!(LOOKUP, self.jobs.iter().map(uuid).collect::<Vec<_>>())
-    }
-
-    fn response(&self, rows: &[Row]) -> Result<Vec<JobRow>, RowError> {
-        rows.iter().map(job).collect()
+/// Callers wait for this read, and planning it costs more than running it, so it is a function.
+impl Task for Lookup {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobRow>> {
+        let look_up = async |link: &Link, _: bool| {
+            let ids: Vec<_> = self.jobs.iter().map(uuid).collect();
+            link.call_for_rows(step!(LOOKUP, ids, millis(server_limit(deadline)).max(1))).await
+        };
+        let rows = session.run(&mut Tries::new(Access::Read, deadline), look_up).await?;
+        let jobs: Result<Vec<JobRow>, RowError> = rows.iter().map(job).collect();
+        jobs.map_err(|error| session.database.failed(format!("a row cannot be read: {error}")))
     }
 }
 

@@ -27,6 +27,20 @@ BEGIN
     highest := next.level;
 END $$;
 
+-- Returns the states of those jobs that exist, in the order of `ids`. It also works on a standby.
+CREATE OR REPLACE FUNCTION meshwork.look_up(ids uuid[], lock_ms bigint) RETURNS TABLE (
+    id uuid, state smallint, has_started boolean, attempts integer, error text, result text, cause smallint, progress text
+) LANGUAGE plpgsql
+{INDEX_PLANS} AS $$
+DECLARE
+    settings text := set_config('lock_timeout', lock_ms::text, true);
+BEGIN
+    RETURN QUERY SELECT f.* FROM unnest(ids) WITH ORDINALITY u(id, nth) CROSS JOIN LATERAL (
+        SELECT s.id, s.state, s.started IS NOT NULL, s.attempts, s.error, s.result, s.cause, s.progress
+        FROM meshwork.job_states s WHERE s.id = u.id OFFSET 0
+    ) f ORDER BY u.nth;
+END $$;
+
 -- Renews a lease, and lists the node's running jobs that have been cancelled. `renewed` is null if the lease is lost.
 CREATE OR REPLACE FUNCTION meshwork.renew(
     epoch bigint, name text, of_generation bigint, memory text,
