@@ -122,7 +122,7 @@ impl<E, S> Stream for Subscription<E, S> {
         let this = self.get_mut();
         if this.held.is_none()
             && !this.lacks_snapshot
-            && let Some(item) = this.reader.buffered()
+            && let Some(item) = this.reader.lend_next()
         {
             if let Ok(event) = (this.event)(item) {
                 return Poll::Ready(Some(Delivery::Event(event)));

@@ -290,7 +290,7 @@ pub struct Reader {
 impl Reader {
     /// Lends the next event if it needs no poll, which saves the lock and the reference count.
     #[inline]
-    pub fn buffered(&mut self) -> Option<&Item> {
+    pub fn lend_next(&mut self) -> Option<&Item> {
         let event =
             self.event.as_mut().filter(|it| !(it.at + 1).is_multiple_of(EVENTS_PER_POLL))?;
         event.advance().then_some(event)
