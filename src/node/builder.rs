@@ -1278,7 +1278,7 @@ mod tests {
             }
             ended.push(actor);
         }
-        assert_eq!(ended.len(), 17, "{ended:?}");
+        assert_eq!(ended.len(), 19, "{ended:?}");
     }
 
     /// Enqueues another of its kind, if it says so.
