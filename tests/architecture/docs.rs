@@ -67,12 +67,45 @@ fn each_page_with_rust_is_compiled() {
     let tutorial = include_str!("../newcomer.sh");
     // A test of `examples/tickets` compares this page with the example's source.
     let quoted = "docs/start/axum.md";
-    for (path, _) in manual().iter().filter(|(_, text)| text.contains("```rust")) {
+    for (path, _) in texts(&["md"]).iter().filter(|(_, text)| text.contains("```rust")) {
         let name = path.trim_start_matches("docs/").trim_end_matches(".md");
         let is_compiled = doctests.contains(&format!("../{path}"))
             || tutorial.contains(&format!("read_page {name}"))
             || path == quoted;
         assert!(is_compiled, "include {path} among the doctests in src/lib.rs");
+    }
+}
+
+/// Returns the code blocks of a page or of doc comments that rustdoc ignores, without indentation.
+fn ignored_examples(text: &str) -> Vec<Vec<&str>> {
+    let mut lines =
+        text.lines().map(|it| it.trim().trim_start_matches("///").trim_start_matches("//!").trim());
+    let is_fence = |line: &str| line.starts_with("```") || line.starts_with("~~~");
+    let mut examples = Vec::new();
+    while lines.any(|line| is_fence(line) && line.contains("ignore")) {
+        examples.push(lines.by_ref().take_while(|line| !is_fence(line)).collect());
+    }
+    examples
+}
+
+#[test]
+fn each_ignored_example_is_compiled_with_the_drivers() {
+    let sample = "```rust\na\n```\n```rust,ignore\n  b\n```\n/// ```ignore\n/// c\n/// ```";
+    assert_eq!(ignored_examples(sample), [["b"], ["c"]]);
+    let files = texts(&["md", "rs"]);
+    let compiled: Vec<&str> = files
+        .iter()
+        .filter(|(path, _)| path.starts_with("tests/drivers/") && path.ends_with(".rs"))
+        .flat_map(|(_, text)| text.lines().map(str::trim))
+        .collect();
+    for (path, text) in &files {
+        for example in ignored_examples(text) {
+            assert!(
+                (0..compiled.len()).any(|start| compiled[start..].starts_with(&example)),
+                "{path}: remove `ignore`, or copy the example to tests/drivers/manual.rs:\n{}",
+                example.join("\n")
+            );
+        }
     }
 }
 

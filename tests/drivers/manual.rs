@@ -1,0 +1,42 @@
+//! Compiles the documentation's sqlx examples, because doctests have no sqlx driver.
+//!
+//! An architecture test checks that each ignored example appears line for line in this folder.
+#![expect(dead_code, reason = "the examples are only compiled")]
+
+use meshwork::prelude::*;
+use serde::{Deserialize, Serialize};
+use sqlx::PgPool;
+
+#[derive(Serialize, Deserialize)]
+struct Ship {
+    order: i64,
+}
+
+impl Job for Ship {
+    const NAME: &'static str = "ship";
+    type Output = ();
+}
+
+async fn order(pool: PgPool) -> Result<Ticket<Ship>, Box<dyn std::error::Error>> {
+    let mut tx = pool.begin().await?;
+    sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
+    let ticket = meshwork::sql::sqlx::enqueue(&mut *tx, Enqueue::new(&Ship { order: 7 })).await?;
+    tx.commit().await?;
+    Ok(ticket)
+}
+
+async fn pay(account: i64, pool: PgPool, cx: JobContext) -> Result<i64, JobError> {
+    let debit = "UPDATE accounts SET cents = cents - 100 WHERE id = $1 RETURNING cents";
+    let balance: i64 = cx
+        .step_in_own_transaction("debit", async |step| {
+            let mut tx = pool.begin().await?;
+            let balance = sqlx::query_scalar(debit).bind(account).fetch_one(&mut *tx).await?;
+            let statement = step.statement(&balance)?;
+            let sql = sqlx::AssertSqlSafe(statement.sql());
+            sqlx::query(sql).bind(statement.parameter()).execute(&mut *tx).await?;
+            tx.commit().await?;
+            Ok(statement)
+        })
+        .await?;
+    Ok(balance)
+}
