@@ -3,7 +3,6 @@
 //! Run with `cargo run --release --example bank`. It exits with 0 only if the total is unchanged and every
 //! acknowledged transfer was applied once.
 
-#[path = "common/process.rs"]
 mod process;
 
 use std::cell::{Cell, RefCell};

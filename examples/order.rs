@@ -4,7 +4,6 @@
 //! Run with `cargo run --release --example order`. It exits with 0 only if each order was either shipped or
 //! refunded, exactly once.
 
-#[path = "common/process.rs"]
 mod process;
 
 use std::fs;

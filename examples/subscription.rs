@@ -3,7 +3,6 @@
 //! Run with `cargo run --release --example subscription`. It exits with 0 only if each period was billed
 //! once. An argument sets another number of periods.
 
-#[path = "common/process.rs"]
 mod process;
 
 use std::collections::{BTreeMap, BTreeSet};

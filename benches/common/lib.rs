@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod figures;
-pub mod median;
 pub mod report;
 pub mod stores;
+
+pub use meshwork_bench_instruments::{cpu, median};

@@ -7,8 +7,6 @@
 //! The stores take turns, and each turn begins without the kernel's cache. The large one is measured twice:
 //! as it is, and while a further node prunes it.
 
-#[path = "../peers/driver/src/load/cpu.rs"]
-mod cpu;
 mod database;
 mod rollups;
 
@@ -21,13 +19,13 @@ use meshwork::Retention;
 use meshwork::prelude::*;
 use meshwork_actors::runtime::clock::unix_ms;
 use meshwork_bench_support::cluster::{Cluster, NODES, builder, is_chosen};
+use meshwork_bench_support::cpu::ServerCpu;
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::report;
 use meshwork_bench_support::stores::Kind;
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 
-use self::cpu::ServerCpu;
 use self::database::Database;
 
 const JOBS: usize = 50_000;

@@ -3,8 +3,6 @@
 //! Run with `cargo bench --bench live [-- PART.. --json]`. The parts are `latency`, `fanout`, `flood`,
 //! `output` and `idle`. All run by default, and the first two need `redis-server` on the `PATH`.
 
-#[path = "../peers/driver/src/load/cpu.rs"]
-mod cpu;
 mod output;
 mod redis;
 mod topics;

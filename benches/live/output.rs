@@ -12,12 +12,11 @@ use futures_util::future::try_join_all;
 use meshwork::live::{OutputStream, OutputUpdate};
 use meshwork::prelude::*;
 use meshwork_bench_support::cluster::{Cluster, NoOp, builder};
+use meshwork_bench_support::cpu::ServerCpu;
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::median::median;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
-
-use crate::cpu::ServerCpu;
 
 const JOBS: u32 = 100;
 const EMIT_EVERY: Duration = Duration::from_millis(20);

@@ -3,8 +3,6 @@
 //! Run with `cargo bench --bench waits [-- PART.. --json]`. The parts `costs` and `crowd` run by default.
 //! The part `unlinked` compares nodes that share only the database, and a client, with a linked mesh.
 
-#[path = "../peers/driver/src/load/cpu.rs"]
-mod cpu;
 mod unlinked;
 
 use std::sync::LazyLock;
@@ -16,13 +14,12 @@ use futures_util::future::try_join_all;
 use meshwork::prelude::*;
 use meshwork::{JobState, MeshBuilder, SendSignal};
 use meshwork_bench_support::cluster::{Cluster, NODES, NoOp, database, is_chosen, resident_mb};
+use meshwork_bench_support::cpu::ServerCpu;
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::median::median;
 use meshwork_bench_support::report;
 use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
-
-use self::cpu::ServerCpu;
 
 const RUNNING: usize = 32;
 const STEPS: usize = 200;

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use meshwork::prelude::*;
 use meshwork::{Client, SendSignal};
 use meshwork_bench_support::cluster::{NoOp, builder, database};
+use meshwork_bench_support::cpu::ServerCpu;
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::median::median;
 use meshwork_test_support::postgres::Server;
@@ -16,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::connect;
-use crate::cpu::ServerCpu;
 
 const SLOTS: usize = 4;
 const LONG_JOB: Duration = Duration::from_secs(1);

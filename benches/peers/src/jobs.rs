@@ -11,10 +11,10 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
+use meshwork_bench_instruments::median::median;
 use meshwork_test_support::postgres::Server;
 use serde::Serialize;
 
-use crate::median::median;
 use crate::programs;
 
 /// How to run the comparison.

@@ -6,8 +6,6 @@ mod faults;
 mod hash_ring;
 mod jobs;
 mod load;
-#[path = "../../common/median.rs"]
-mod median;
 mod membership;
 mod mesh;
 mod ours;
@@ -17,6 +15,7 @@ mod programs;
 mod scenario;
 
 use clap::{Parser, Subcommand};
+use meshwork_bench_instruments::median;
 
 #[derive(Parser)]
 #[command(about = "Runs the same scenarios on meshwork and on comparable libraries.")]

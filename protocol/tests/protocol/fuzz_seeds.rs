@@ -18,7 +18,6 @@ use meshwork_protocol::wire::stream::{
 use meshwork_test_support::sized;
 use proptest::prelude::*;
 
-#[path = "../../fuzz/check.rs"]
 mod check;
 
 fn node(name: &str) -> NodeId {

@@ -14,6 +14,8 @@ compile_error!(
 pub mod cli;
 #[cfg(feature = "node")]
 pub mod client;
+#[cfg(feature = "node")]
+pub mod generated;
 #[cfg(all(feature = "actors", target_os = "linux"))]
 pub mod harness;
 pub mod manual;

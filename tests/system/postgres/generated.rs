@@ -1,19 +1,8 @@
-//! The generated flows of `tests/jobs/generated`, on PostgreSQL.
-#![allow(dead_code, reason = "the shared modules also serve tests on a simulated clock")]
-
-#[path = "../../jobs/generated/handler.rs"]
-mod handler;
-#[path = "../../jobs/generated/harness.rs"]
-mod harness;
-#[path = "../../jobs/generated/program.rs"]
-mod program;
-#[path = "../../jobs/generated/world.rs"]
-mod world;
+//! The generated flows of `tests/jobs/generated.rs`, on PostgreSQL.
 
 use meshwork::MeshBuilder;
+use meshwork_test_support::generated::harness::{check_with_restarts, seeds};
 use meshwork_test_support::stores::SERVER;
-
-use self::harness::{check_with_restarts, seeds};
 
 #[actix::test]
 async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {

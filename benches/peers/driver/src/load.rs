@@ -1,12 +1,10 @@
 //! Runs one workload of the `load` scenario on one library, and measures the cost to PostgreSQL.
 
-mod cpu;
 mod figures;
 mod job;
 mod memory;
 mod monitor;
 mod plan;
-mod proxy;
 mod queue;
 mod snapshot;
 mod throughput;

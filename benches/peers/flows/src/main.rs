@@ -1,16 +1,9 @@
 //! Compares flows on meshwork and on DBOS. `benches/peers/FLOWS.md` describes the method.
 #![forbid(unsafe_code)]
 
-#[path = "../../driver/src/load/cpu.rs"]
-mod cpu;
 mod engine;
-#[path = "../../../common/median.rs"]
-mod median;
 mod ours;
 mod peer;
-#[expect(dead_code, reason = "this program does not count round trips")]
-#[path = "../../driver/src/load/proxy.rs"]
-mod proxy;
 mod report;
 mod signals;
 mod workload;

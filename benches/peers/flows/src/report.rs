@@ -1,8 +1,8 @@
 //! Combines the rounds of each workload into a row of the results.
 
+use meshwork_bench_instruments::median::median;
 use serde::Serialize;
 
-use crate::median::median;
 use crate::workload::{Measurement, Workload};
 
 /// One measurement of each library.

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use futures_util::future::join_all;
+use meshwork_bench_instruments::cpu::ServerCpu;
+use meshwork_bench_instruments::median::median;
+use meshwork_bench_instruments::proxy::Proxy;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::NoTls;
 
-use crate::cpu::ServerCpu;
 use crate::engine::{Engine, Flow, NODES};
-use crate::median::median;
-use crate::proxy::Proxy;
 use crate::signals::Message;
 
 /// Lets the nodes open their connections and prepare their statements.

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use meshwork_bench_instruments::median::median;
 use meshwork_peers_driver::load::{Figure, Figures, Workload};
 use serde::Serialize;
 
 use super::cases::{Case, Side, name};
-use crate::median::median;
 
 /// Each figure's heading and number of decimals.
 const COLUMNS: [(Figure, &str, usize); 9] = [

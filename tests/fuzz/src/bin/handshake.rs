@@ -2,8 +2,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../../../../protocol/fuzz/check.rs"]
-mod check;
+use meshwork_fuzz::check;
 
 fuzz_target!(|bytes: &[u8]| check::handshake(bytes));

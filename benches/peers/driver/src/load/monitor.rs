@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use meshwork_bench_instruments::cpu::ServerCpu;
 use tokio::time::sleep;
 use tokio_postgres::{Client, Config, NoTls};
 
-use super::cpu::ServerCpu;
 use super::plan::Plan;
 
 /// Selects the client backends of the benchmark's database, except for the monitor's.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use meshwork_bench_instruments::proxy::Proxy;
 use tokio::time::{sleep, sleep_until};
 use tokio_postgres::{Client, Statement};
 
@@ -12,7 +13,6 @@ use super::figures::{Figure, Figures};
 use super::job::{self, Payload};
 use super::monitor::{Monitor, connect};
 use super::plan::{Plan, SINGLES_PER_S, Workload};
-use super::proxy::Proxy;
 use super::queue::Queue;
 use crate::jobs::BATCH;
 

@@ -4,23 +4,23 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 /// The number of an operation in its family, from which it derives the names of its steps.
-pub(super) type Label = u32;
+pub type Label = u32;
 
 /// The number of signal names. A job waits for each at most once, so that every signal has one reader.
-pub(super) const SIGNALS: usize = 3;
+pub const SIGNALS: usize = 3;
 
 /// What a rewind adds to the labels of the effects that it repeats.
-pub(super) const REWOUND: Label = 10_000;
+pub const REWOUND: Label = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Program {
-    pub(super) ops: Vec<(Label, Op)>,
+pub struct Program {
+    pub ops: Vec<(Label, Op)>,
     /// Whether the job ends with a business failure.
-    pub(super) fails: bool,
+    pub fails: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Op {
+pub enum Op {
     /// A step that yields this often before its effect.
     Step(u8),
     /// A step that fails the attempt once. Its error is passed on unchanged, quoted or replaced.
@@ -63,7 +63,7 @@ pub(super) enum Op {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Join {
+pub enum Join {
     All,
     Try,
     Unordered,
@@ -71,7 +71,7 @@ pub(super) enum Join {
 
 /// Which operations a family may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mix {
+pub enum Mix {
     /// No attempt fails, so the time of each effect is known.
     Smooth,
     /// Attempts fail, and the root has mistakes.
@@ -82,7 +82,7 @@ pub(super) enum Mix {
     Unruly,
 }
 
-pub(super) struct Generator {
+pub struct Generator {
     rng: Rng,
     mix: Mix,
     labels: Label,
@@ -98,7 +98,7 @@ struct Place {
 }
 
 impl Generator {
-    pub(super) fn program(seed: u64, mix: Mix) -> Program {
+    pub fn program(seed: u64, mix: Mix) -> Program {
         let mut it = Self { rng: Rng::with_seed(seed), mix, labels: 0 };
         let fails = it.rng.u8(..4) < if mix == Mix::Unruly { 3 } else { 1 };
         let may_break = matches!(mix, Mix::Faulty | Mix::Outages);
@@ -183,14 +183,14 @@ impl Generator {
 
 /// The effects of a family, each with its time.
 #[derive(Default)]
-pub(super) struct Reference {
+pub struct Reference {
     effects: Vec<(String, u64)>,
     /// What is added to each label.
     offset: Label,
 }
 
 impl Reference {
-    pub(super) fn effects(program: &Program) -> Vec<(String, u64)> {
+    pub fn effects(program: &Program) -> Vec<(String, u64)> {
         let mut reference = Self::default();
         reference.job(program, 0);
         reference.effects.sort();

@@ -9,14 +9,14 @@ use anyhow::{Context, Result, ensure};
 const TICK: Duration = Duration::from_millis(10);
 
 /// The processes of a server, except for the backend that serves the benchmark's own queries.
-pub(crate) struct ServerCpu {
+pub struct ServerCpu {
     postmaster: u32,
     excluded: u32,
 }
 
 impl ServerCpu {
     /// Finds the server that `backend` belongs to.
-    pub(crate) fn excluding(backend: u32) -> Result<Self> {
+    pub fn excluding(backend: u32) -> Result<Self> {
         let name = fs::read_to_string(format!("/proc/{backend}/comm")).unwrap_or_default();
         ensure!(name.starts_with("post"), "the server must run on this machine to measure its CPU");
         let postmaster = Stat::read(backend).context("the monitoring backend exited")?.parent;
@@ -24,7 +24,7 @@ impl ServerCpu {
     }
 
     /// Returns the CPU time of the postmaster's children, including those that have exited.
-    pub(crate) fn read(&self) -> Result<Duration> {
+    pub fn read(&self) -> Result<Duration> {
         let reaped = || Stat::read(self.postmaster).map(|stat| stat.reaped);
         loop {
             let before = reaped().context("the server exited")?;

@@ -10,65 +10,65 @@ use meshwork::{JobId, Mesh, SendSignal};
 use super::program::Label;
 
 #[derive(Clone, Debug)]
-pub(super) struct Effect {
-    pub(super) name: String,
-    pub(super) at: u64,
+pub struct Effect {
+    pub name: String,
+    pub at: u64,
     /// The job that had the effect or is being compensated, as the labels of its line of descent.
-    pub(super) path: Vec<Label>,
+    pub path: Vec<Label>,
     /// The number of crashes before it.
-    pub(super) crashes: usize,
+    pub crashes: usize,
 }
 
 #[derive(Default)]
-pub(super) struct Family {
-    pub(super) effects: Vec<Effect>,
+pub struct Family {
+    pub effects: Vec<Effect>,
     /// Parents come before their children.
-    pub(super) jobs: BTreeMap<Vec<Label>, JobId>,
+    pub jobs: BTreeMap<Vec<Label>, JobId>,
     /// The operations that have failed, and will not fail again.
-    pub(super) tripped: BTreeSet<Label>,
-    pub(super) needs_retry: bool,
+    pub tripped: BTreeSet<Label>,
+    pub needs_retry: bool,
 }
 
 #[derive(Default)]
-pub(super) struct State {
-    pub(super) now: u64,
-    pub(super) crashes: usize,
-    pub(super) families: BTreeMap<u64, Family>,
+pub struct State {
+    pub now: u64,
+    pub crashes: usize,
+    pub families: BTreeMap<u64, Family>,
     /// The signals of each wait with their time. They are removed once they are sent.
-    pub(super) signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
+    pub signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
     /// The flows to rewind to the step [`QUOTE`].
-    pub(super) rewinds: BTreeSet<JobId>,
-    pub(super) mesh: Option<Mesh>,
+    pub rewinds: BTreeSet<JobId>,
+    pub mesh: Option<Mesh>,
 }
 
 #[derive(Clone)]
-pub(super) struct World {
+pub struct World {
     /// The unit of time.
-    pub(super) tick: Duration,
+    pub tick: Duration,
     state: Arc<Mutex<State>>,
 }
 
 impl World {
-    pub(super) fn new(tick: Duration) -> Self {
+    pub fn new(tick: Duration) -> Self {
         Self { tick, state: Arc::default() }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
-    pub(super) fn family<T>(&self, seed: u64, with: impl FnOnce(&mut Family) -> T) -> T {
+    pub fn family<T>(&self, seed: u64, with: impl FnOnce(&mut Family) -> T) -> T {
         with(self.lock().families.entry(seed).or_default())
     }
 
-    pub(super) fn record(&self, seed: u64, path: &[Label], name: String) {
+    pub fn record(&self, seed: u64, path: &[Label], name: String) {
         let state = &mut *self.lock();
         let effect = Effect { name, at: state.now, path: path.into(), crashes: state.crashes };
         state.families.entry(seed).or_default().effects.push(effect);
     }
 
     /// Sends the signals that are due, and returns `true` if any was accepted.
-    pub(super) async fn send_signals(&self, mesh: &Mesh) -> bool {
+    pub async fn send_signals(&self, mesh: &Mesh) -> bool {
         let (now, mut has_sent) = (self.lock().now, false);
         let all = self.lock().signals.clone();
         for (wait, (_, signals)) in all.into_iter().filter(|(_, (at, _))| *at <= now) {
@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Rewinds the flows that need it, and returns `true` if any was not refused.
-    pub(super) async fn rewind(&self, mesh: &Mesh) -> bool {
+    pub async fn rewind(&self, mesh: &Mesh) -> bool {
         let (jobs, mut has_rewound) = (self.lock().rewinds.clone(), false);
         for job in jobs {
             match mesh.rewind(job, QUOTE).await {
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Retries the jobs of every family that has met a mistake or an outage, children first.
-    pub(super) async fn repair(&self, mesh: &Mesh) {
+    pub async fn repair(&self, mesh: &Mesh) {
         let jobs: Vec<JobId> = {
             let state = self.lock();
             let broken = state.families.values().filter(|it| it.needs_retry);
@@ -110,7 +110,7 @@ impl World {
 }
 
 /// The error of a program that is meant to fail.
-pub(super) const BUSINESS_FAILURE: &str = "the customer has withdrawn";
+pub const BUSINESS_FAILURE: &str = "the customer has withdrawn";
 
 /// The step whose result is wrong until its flow is rewound.
-pub(super) const QUOTE: &str = "quote";
+pub const QUOTE: &str = "quote";

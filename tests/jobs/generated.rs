@@ -3,24 +3,18 @@
 //!
 //! `MESHWORK_FLOWS=FIRST..END` chooses the seeds.
 
-mod handler;
-mod harness;
-mod program;
-mod world;
-
 use std::ops::Range;
 
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;
 use meshwork::{Limit, LimitTarget, MeshBuilder};
 use meshwork_test_support::folder_in_memory;
-
-use self::handler::node;
-use self::harness::{
+use meshwork_test_support::generated::handler::node;
+use meshwork_test_support::generated::harness::{
     HOUR, assert_all, check_with_restarts, difference, enqueue, is_over, same_effects, seeds,
 };
-use self::program::{Mix, Op, Program, Reference};
-use self::world::{Effect, World};
+use meshwork_test_support::generated::program::{Mix, Op, Program, Reference};
+use meshwork_test_support::generated::world::{Effect, World};
 
 /// Runs families on a simulated clock. The `operator` acts after each hour.
 async fn simulate(

@@ -1,5 +1,4 @@
 //! Computes the median of several measurements.
-#![allow(unreachable_pub, reason = "benches/peers includes this file as a private module")]
 
 /// The middle value; of an even number, the upper one of the two.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 /// A proxy that runs until the process exits.
-pub(crate) struct Proxy {
+pub struct Proxy {
     /// The URL of the database through the proxy.
-    pub(crate) url: String,
+    pub url: String,
     round_trips: Arc<AtomicU64>,
 }
 
 impl Proxy {
     /// Starts a proxy for the database at `url` that holds back the server's data for `delay`.
-    pub(crate) fn start(url: &str, delay: Duration) -> Result<Self> {
+    pub fn start(url: &str, delay: Duration) -> Result<Self> {
         const FORM: &str = "the proxy needs a URL of the form postgres://USER@HOST:PORT/DATABASE";
         let (user, rest) = url.split_once('@').context(FORM)?;
         let (server, database) = rest.split_once('/').context(FORM)?;
@@ -43,7 +43,7 @@ impl Proxy {
 
     /// Returns how often a client has sent data after receiving some, over all connections.
     /// Pipelined statements therefore count once.
-    pub(crate) fn round_trips(&self) -> u64 {
+    pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::Relaxed)
     }
 }

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use meshwork::prelude::*;
 use meshwork::{JobState, MeshBuilder};
-use meshwork_test_support::sized;
 
 use super::handler::{Flow, Record, node};
 use super::program::{Generator, Mix, Program, Reference};
 use super::world::{Effect, World};
+use crate::sized;
 
-pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+pub const HOUR: Duration = Duration::from_secs(3_600);
 
-pub(super) fn seeds(count: u64) -> Range<u64> {
+pub fn seeds(count: u64) -> Range<u64> {
     let Ok(seeds) = std::env::var("MESHWORK_FLOWS") else { return 0..sized(count, 5 * count) };
     let (first, end) = seeds.split_once("..").expect("MESHWORK_FLOWS is FIRST..END");
     first.parse().unwrap()..end.parse().unwrap()
 }
 
 /// Enqueues each family's root, and a job that follows it under a serial key.
-pub(super) async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
+pub async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
     for seed in seeds {
         let root =
             Flow { seed, path: Vec::new(), program: Generator::program(seed, mix), offset: 0 };
@@ -33,7 +33,7 @@ pub(super) async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
 }
 
 /// Retries what is broken, and returns `true` if no job was left to run or to retry.
-pub(super) async fn is_over(world: &World, mesh: &Mesh) -> bool {
+pub async fn is_over(world: &World, mesh: &Mesh) -> bool {
     let before = mesh.counts().await.unwrap();
     world.repair(mesh).await;
     JobState::ALL.into_iter().all(|state| state.is_final() || before.of(state) == 0)
@@ -42,7 +42,7 @@ pub(super) async fn is_over(world: &World, mesh: &Mesh) -> bool {
 }
 
 /// Asserts that `check` finds no fault in any family.
-pub(super) fn assert_all(
+pub fn assert_all(
     world: &World,
     seeds: Range<u64>,
     mix: Mix,
@@ -59,7 +59,7 @@ pub(super) fn assert_all(
     assert!(faults.is_empty(), "{}\n{} faults:\n{}", programs[0], faults.len(), faults.join("\n"));
 }
 
-pub(super) fn difference(
+pub fn difference(
     mut missing: Vec<String>,
     actual: impl Iterator<Item = String>,
 ) -> Option<String> {
@@ -71,7 +71,7 @@ pub(super) fn difference(
 }
 
 /// Compares effects apart from their times. Only a crash may repeat one.
-pub(super) fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
+pub fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
     let mut effects = effects.to_vec();
     effects.sort_by(|a, b| a.name.cmp(&b.name));
     effects.dedup_by(|later, first| later.name == first.name && later.crashes > first.crashes);
@@ -80,7 +80,7 @@ pub(super) fn same_effects(program: &Program, effects: &[Effect]) -> Option<Stri
 }
 
 /// Runs families on a node that is restarted again and again. It is aborted unless it `drains`.
-pub(super) async fn check_with_restarts(
+pub async fn check_with_restarts(
     seeds: Range<u64>,
     drains: bool,
     configure: impl Fn(MeshBuilder) -> MeshBuilder,

@@ -1,5 +1,5 @@
 //! What must hold for any bytes that come from the network.
-#![allow(dead_code, reason = "each target has its own check")]
+#![allow(unreachable_pub, reason = "the library of tests/fuzz exports this module")]
 
 use meshwork_protocol::id::{Generation, NodeId, StoreId};
 use meshwork_protocol::limits::{
@@ -21,7 +21,7 @@ use meshwork_protocol::wire::stream::{
 const MESH: MeshId = MeshId(1);
 
 /// They are refused, or are a message that reads back as itself.
-pub(crate) fn datagram(bytes: &[u8]) {
+pub fn datagram(bytes: &[u8]) {
     if bytes.len() > DATAGRAM_BYTES_MAX {
         // No socket reads more.
         return;
@@ -61,7 +61,7 @@ fn sealed_datagram(bytes: &[u8]) {
 }
 
 /// A handshake and a first frame, in which `change` may replace the payload of each step; whether all four passed.
-pub(crate) fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) -> Vec<u8>) -> bool {
+pub fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) -> Vec<u8>) -> bool {
     let local = local(encryption);
     let mut carry = |step, frame: Vec<u8>| change(step, &frame[FRAME_HEADER_BYTES..]);
     let mut steps = || {
@@ -78,7 +78,7 @@ pub(crate) fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) ->
 
 /// The first byte chooses a stage of encryption and a step, whose payload the others replace. A sealed stream passes only
 /// if that changes nothing.
-pub(crate) fn handshake(bytes: &[u8]) {
+pub fn handshake(bytes: &[u8]) {
     let Some((choice, payload)) = bytes.split_first() else { return };
     let (encryption, mut is_unchanged) = (Encryption::ALL[usize::from(choice / 4 % 3)], true);
     let passed = shake(encryption, |step, genuine| {
@@ -90,7 +90,7 @@ pub(crate) fn handshake(bytes: &[u8]) {
 }
 
 /// The same as [`datagram`], frame by frame, as one after the other comes over a connection.
-pub(crate) fn frames(mut bytes: &[u8]) {
+pub fn frames(mut bytes: &[u8]) {
     let (mut requests, mut responses) = (RequestReader::default(), ResponseReader::default());
     while let Some((header, rest)) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>() {
         let Ok(length) = frame_len(*header) else { return };

@@ -14,12 +14,12 @@ use super::program::{Join, Label, Op, Program, REWOUND, SIGNALS};
 use super::world::{BUSINESS_FAILURE, QUOTE, World};
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Flow {
-    pub(super) seed: u64,
-    pub(super) path: Vec<Label>,
-    pub(super) program: Program,
+pub struct Flow {
+    pub seed: u64,
+    pub path: Vec<Label>,
+    pub program: Program,
     /// [`REWOUND`] for a child that replaces one which a rewind has discarded, and otherwise 0.
-    pub(super) offset: Label,
+    pub offset: Label,
 }
 
 impl Job for Flow {
@@ -29,7 +29,7 @@ impl Job for Flow {
 
 /// A job that only has an effect.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Record(pub(super) u64, pub(super) Vec<Label>, pub(super) String);
+pub struct Record(pub u64, pub Vec<Label>, pub String);
 
 impl Job for Record {
     const NAME: &'static str = "record";
@@ -46,7 +46,7 @@ impl<T: Serialize + DeserializeOwned + 'static, const N: usize> Signal for Go<T,
     };
 }
 
-pub(super) fn node(world: &World) -> MeshBuilder {
+pub fn node(world: &World) -> MeshBuilder {
     let flow = async |flow: Flow, cx: JobContext, world: Data<World>| {
         world.family(flow.seed, |it| it.jobs.insert(flow.path.clone(), cx.id()));
         Run { flow: &flow, cx, world: &world, offset: flow.offset }.ops(&flow.program.ops).await?;
