@@ -12,7 +12,9 @@ use meshwork::{
 };
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
-use meshwork_actors::store::messages::StoreHandle;
+use meshwork_actors::store::messages::{Call, StoreHandle};
+use meshwork_protocol::store::kin::{Kin, ReadKin};
+use meshwork_protocol::store::{StoreError, StoreResult};
 use meshwork_test_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 
@@ -584,30 +586,61 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
     }
 }
 
-#[actix::test]
-async fn a_job_keeps_its_success_if_the_store_fails_to_check_its_result() {
-    #[cfg(feature = "cli")]
-    let (file, _guards) = {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        // With only one subscriber, another test's thread could disable an event for all threads.
-        let second = tracing::Dispatch::new(tracing_subscriber::registry());
-        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
-        (file, (second, tracing::subscriber::set_default(subscriber)))
-    };
+/// Answers the first reads of a job's relatives with errors, and passes the others on to a store.
+struct FlakyKin(StoreHandle, Vec<StoreError>);
+
+impl actix::Actor for FlakyKin {
+    type Context = actix::Context<Self>;
+}
+
+impl actix::Handler<Call<ReadKin>> for FlakyKin {
+    type Result = actix::ResponseFuture<StoreResult<Kin>>;
+
+    fn handle(&mut self, Call(read): Call<ReadKin>, _: &mut Self::Context) -> Self::Result {
+        if let Some(error) = self.1.pop() {
+            return Box::pin(std::future::ready(Err(error)));
+        }
+        Box::pin(self.0.call(read))
+    }
+}
+
+/// Starts a node whose checks of results meet `errors`. Its flow returns the outcome of a child with
+/// this many `attempts`, whose result JSON changes.
+async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
-    // A mailbox without a receiver fails every request.
-    let (sender, _) = actix::dev::channel::channel::<MemoryStore>(1);
-    store.kin = actix::Addr::new(sender).recipient();
+    store.kin = actix::Actor::start(FlakyKin(store.clone(), errors)).recipient();
     let calls = Log::default();
-    let node = Mesh::builder("a").data(calls.clone()).job(async |Divide(by), cx: JobContext| {
-        Ok((log(&cx).add("divide") == 1).then_some(0.0 / by))
+    let parent = node("a", &calls, move |cx: JobContext| async move {
+        let child = Enqueue::new(&Divide(0.0)).max_attempts(attempts);
+        let child = cx.start_child("child", child).await?;
+        Ok(format!("{:?}", cx.outcome("end", &child).await?))
     });
-    let node = node.placement(Placement::single());
-    let mesh = node.store(Store::shared(store)).bind("127.0.0.1:0").start().await.unwrap();
+    let both = parent.job(async |Divide(by), cx: JobContext| {
+        log(&cx).add("divide");
+        Ok(Some(0.0 / by))
+    });
+    (both.store(Store::shared(store)).bind("127.0.0.1:0").start().await.unwrap(), calls)
+}
+
+#[actix::test]
+async fn a_job_keeps_its_success_if_the_store_fails_for_a_while_to_check_its_result() {
+    let (mesh, calls) = with_failing_checks(vec![StoreError::Busy("locked".into()); 4], 1).await;
     assert_eq!(mesh.call(Enqueue::new(&Divide(0.0))).await.unwrap(), None);
     assert_eq!(calls.take(), ["divide"]);
-    #[cfg(feature = "cli")]
-    assert!(std::fs::read_to_string(file.path()).unwrap().contains("#unchecked-result"));
+}
+
+#[actix::test]
+async fn a_parent_never_reads_a_changed_result_however_the_store_fails() {
+    for (errors, attempts, runs, phrase) in [
+        (vec![StoreError::Failed("reset".into()); 4], 2, 1, "would change on its way"),
+        (vec![StoreError::Stopped], 2, 2, "would change on its way"),
+        (vec![StoreError::Stopped], 1, 1, "failed to check whether a parent"),
+    ] {
+        let (mesh, calls) = with_failing_checks(errors, attempts).await;
+        let seen = mesh.call(Enqueue::new(&Flow)).await.unwrap();
+        assert!(seen.contains(phrase) && seen.contains("becomes `None`"), "{seen}");
+        assert_eq!(calls.count("divide"), runs, "{seen}");
+    }
 }
 
 #[actix::test]

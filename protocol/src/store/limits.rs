@@ -237,6 +237,13 @@ pub const CHECKED_SIGNALS_MAX: usize = 16;
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
 pub const CHECKED_ANCESTORS_MAX: usize = 16;
 
+/// How often an attempt asks a failing store whether its job is a child, if JSON changes its result.
+/// It holds its slot meanwhile, so it gives up after about 30 s.
+pub const RESULT_CHECKS_MAX: usize = 60;
+
+/// The backoff between those checks.
+pub const RESULT_CHECK_BACKOFF: Duration = Duration::from_millis(500);
+
 /// The number of jobs below a flow that its compensation is checked against. Each costs two reads.
 pub const CHECKED_DESCENDANTS_MAX: usize = 100;
 

@@ -7,7 +7,9 @@ use meshwork_protocol::store::StoreResult;
 use meshwork_protocol::store::kin::{
     Descent, Kin, ReadKin, UndoCheck, blocked_key, must_be_undone,
 };
-use meshwork_protocol::store::limits::CHECKED_ANCESTORS_MAX;
+use meshwork_protocol::store::limits::{
+    CHECKED_ANCESTORS_MAX, RESULT_CHECK_BACKOFF, RESULT_CHECKS_MAX,
+};
 use meshwork_protocol::store::mailbox::ReadMailbox;
 use meshwork_protocol::store::runs::ReadFlow;
 
@@ -104,8 +106,21 @@ async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     }
 }
 
+/// Returns `true` if the job is a child. It waits for a failing store, because giving up repeats a
+/// handler that has succeeded.
+async fn is_child(cx: &JobContext) -> StoreResult<bool> {
+    let mut checks = 1;
+    loop {
+        match read(cx, cx.id()).await {
+            Err(error) if error.is_retryable() && checks < RESULT_CHECKS_MAX => checks += 1,
+            answer => return answer.map(|kin| kin.parent.is_some()),
+        }
+        actix_rt::time::sleep(RESULT_CHECK_BACKOFF).await;
+    }
+}
+
 /// Replaces the success of an attached child that has to be compensated with its ancestor, and of
-/// any child whose result JSON changes. Any other job succeeds all the same.
+/// any child whose result JSON changes. Such a result is kept only if the job is known not to be a child.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
         matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
@@ -121,28 +136,21 @@ pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd
     let (AttemptEnd::Succeeded(_), Some(problem)) = (&end, cx.0.steps.lossy_result.get()) else {
         return end;
     };
-    match Box::pin(read(cx, cx.id())).await {
-        Ok(Kin { parent: Some(_), .. }) => {
-            let error = format!(
-                "the job's result would change on its way to the parent: {problem}; return a value \
-                 that JSON can represent"
-            );
-            if let Some(mut flow) = cx.0.steps.get() {
-                flow.journal.stop(Stop::Fault(Fault::Mistake, error.clone()));
-            }
-            AttemptEnd::Permanent(error)
+    let (fault, error) = match Box::pin(is_child(cx)).await {
+        Ok(false) => return end,
+        Ok(true) => {
+            (Fault::Mistake, "the job's result would change on its way to the parent".to_owned())
         }
-        Ok(_) => end,
-        // A failed read must not repeat a handler that has succeeded.
-        Err(error) => {
-            tracing::warn!(
-                job = %cx.id(),
-                %error,
-                runbook = "docs/RUNBOOK.md#unchecked-result",
-                "failed to check whether a job is a child; JSON turns a `Some` in its result into \
-                 `None`, which a parent would read",
-            );
-            end
-        }
+        Err(error) => (
+            Fault::Store,
+            format!("failed to check whether a parent reads the job's result ({error})"),
+        ),
+    };
+    let stop =
+        Stop::Fault(fault, format!("{error}: {problem}; return a value that JSON can represent"));
+    let end = stop.end();
+    if let Some(mut flow) = cx.0.steps.get() {
+        flow.journal.stop(stop);
     }
+    end
 }
