@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{Actor, ResponseFuture};
 use meshwork::prelude::*;
-use meshwork::{JobState, SendSignal};
+use meshwork::{FirstOf, JobState, SendSignal};
 use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle};
@@ -195,6 +195,48 @@ async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 10 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 12 * width, "{counts:?}");
+    }
+}
+
+#[actix::test]
+async fn reads_and_writes_grow_linearly_with_the_children_that_race_one_signal() {
+    for width in [25, 100] {
+        let ids = Log::default();
+        let log = ids.clone();
+        let rig = Rig::start(move |cx| {
+            let log = log.clone();
+            async move {
+                let branch = async |n: usize| {
+                    let job = note("late").run_after(HOUR);
+                    let child = cx.start_child(&format!("c{n}"), job).await.unwrap();
+                    log.add(&child.ticket().id().to_string());
+                    let events = FirstOf::new().outcome(&child, |_| false).signal(|_: Paid| true);
+                    cx.first_of(&format!("w{n}"), events).await.unwrap()
+                };
+                let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
+                poll_fn(|task| {
+                    let mut is_paid = false;
+                    branches.retain_mut(|it| {
+                        let poll = it.as_mut().poll(task);
+                        is_paid |= poll == Poll::Ready(true);
+                        poll.is_pending()
+                    });
+                    if is_paid { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+                })
+                .await
+            }
+        })
+        .await;
+        rig.suspended_after(0).await;
+        for (n, child) in ids.take().iter().take(width / 2).enumerate() {
+            rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
+            rig.suspended_after(n + 1).await;
+        }
+        rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(0))).await.unwrap();
+        // Polling every open wait at each wake would take 37 writes for each of 100 branches.
+        let counts = rig.finish().await;
+        assert!(counts.writes.load(SeqCst) <= 8 * width, "{counts:?}");
+        assert!(counts.steps_read.load(SeqCst) <= 10 * width, "{counts:?}");
     }
 }
 
