@@ -1,4 +1,4 @@
-//! Runs the fuzz targets of `fuzz/` on their seed inputs, and on corrupted copies of them.
+//! Runs the fuzz targets of `tests/fuzz` on their seed inputs, and on corrupted copies of them.
 //!
 //! `MESHWORK_BLESS=1` regenerates the seeds after a change to the wire format.
 
