@@ -102,18 +102,17 @@ impl Task {
             let mut batch = Vec::new();
             let due =
                 self.schedule.due().map(|due| self.started + due.saturating_since(Instant::ZERO));
-            let jobs = tokio::select! {
+            let result = tokio::select! {
                 count = commands.recv_many(&mut batch, POLLED_JOBS_MAX) => {
                     if count == 0 {
                         return;
                     }
-                    self.serve(batch).await
+                    let jobs = self.serve(batch).await;
+                    self.poll_all(&jobs).await
                 }
-                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => self.next_turn(),
+                () = sleep_until(due.unwrap_or(self.started)), if due.is_some() => self.next_turn().await,
             };
-            if !jobs.is_empty()
-                && matches!(self.poll(jobs).await, Err(StoreError::Stopped | StoreError::Gone(_)))
-            {
+            if result.is_err() {
                 return;
             }
         }
@@ -148,10 +147,28 @@ impl Task {
         Vec::from_iter(jobs)
     }
 
-    fn next_turn(&mut self) -> Vec<JobId> {
+    async fn next_turn(&mut self) -> StoreResult<()> {
         self.jobs.retain(|_, polls| !polls.is_closed());
+        self.schedule.retain(|job| self.jobs.contains_key(job));
         let now = self.now();
-        self.schedule.take(now, |job| self.jobs.contains_key(job))
+        let checks = self.schedule.take_checks(now);
+        let mut jobs = self.schedule.take_polls(now);
+        for check in checks {
+            if let Some(found) = unless_fatal(self.store.call(check.clone()).await)? {
+                jobs.extend(self.schedule.checked(&check.jobs, &found));
+            }
+        }
+        self.poll_all(&jobs).await
+    }
+
+    async fn poll_all(&mut self, jobs: &[JobId]) -> StoreResult<()> {
+        for jobs in jobs.chunks(POLLED_JOBS_MAX) {
+            if unless_fatal(self.poll(jobs.to_vec()).await)?.is_none() {
+                let now = self.now();
+                jobs.iter().for_each(|job| self.schedule.activate(now, *job));
+            }
+        }
+        Ok(())
     }
 
     async fn poll(&mut self, jobs: Vec<JobId>) -> StoreResult<()> {
@@ -163,10 +180,18 @@ impl Task {
             if let Some(polls) = self.jobs.get(&job) {
                 let polled = Arc::new(Polled { row, end });
                 if polls.send_replace(polled.clone()) != polled {
-                    self.schedule.changed(now, job);
+                    self.schedule.activate(now, job);
                 }
             }
         }
         Ok(())
+    }
+}
+
+/// Turns an error into `None`, unless the store has ended.
+fn unless_fatal<T>(result: StoreResult<T>) -> StoreResult<Option<T>> {
+    match result {
+        Err(error @ (StoreError::Stopped | StoreError::Gone(_))) => Err(error),
+        other => Ok(other.ok()),
     }
 }

@@ -20,7 +20,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds};
+use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions};
 use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
@@ -142,6 +142,7 @@ store_handle! {
     append_output: AppendOutput,
     read_output: ReadOutput,
     output_ends: ReadOutputEnds,
+    revisions: ReadRevisions,
     save_step: SaveStep,
     steps: ReadSteps,
     flow: ReadFlow,

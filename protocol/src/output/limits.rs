@@ -17,18 +17,15 @@ pub const WRITE_BYTES: usize = 1 << 20;
 pub const WRITE_EVERY: Duration = Duration::from_millis(15);
 /// The backoff after a request that the store has failed.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The jobs of one poll. Further jobs take turns, so idle readers put a bounded load on the store.
+/// The jobs of one poll. It bounds the response, whose rows can hold results.
 pub const POLLED_JOBS_MAX: usize = 128;
-/// The shortest and the longest pause between two polls of active jobs.
+/// The shortest and the longest pause between two polls of active jobs. Idle jobs are checked at the longest.
 pub const POLL_PAUSES: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
 /// How long a job stays active after a change. It spans a few writes of its progress.
 pub const ACTIVE_FOR: Duration = Duration::from_secs(3);
-/// Reading this many more jobs costs PostgreSQL about as much CPU time as a poll of one job.
-pub const JOBS_PER_POLL_COST: u32 = 32;
-/// How long idle jobs are polled at the full rate after a poll has found a change in one. It keeps that
-/// rate up in a process that gets no announcements, as long as any of its jobs make progress.
-pub const ALERT_FOR: Duration = Duration::from_secs(30);
+/// The idle jobs of one check. Their revisions take the store a few milliseconds to read.
+pub const CHECKED_JOBS_MAX: usize = 1_024;
 /// The progress reports of one attempt that are announced between two writes of its progress. A tight
 /// loop would otherwise fill the queue that all announcements share.
 pub const ANNOUNCED_REPORTS_MAX: usize = 1_000;

@@ -1,152 +1,187 @@
 //! Decides when a process polls the jobs that it follows.
 //!
-//! A job is *active* for a while after a change or a new follower, and otherwise *idle*. The two kinds are
-//! polled apart, so idle jobs neither delay active ones nor are read at their rate. The pause after a poll
-//! of idle jobs is proportional to its cost, so the store's load does not depend on their number.
+//! A job is *active* for a while after a change or a new follower, and is then polled regularly. Otherwise it
+//! is *idle*, and is polled only if a *check* finds a new [revision](ReadRevisions). Checks need no help from
+//! the writer, so they find every change.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::limits::{ACTIVE_FOR, ALERT_FOR, JOBS_PER_POLL_COST, POLL_PAUSES, POLLED_JOBS_MAX};
+use super::limits::{ACTIVE_FOR, CHECKED_JOBS_MAX, POLL_PAUSES, POLLED_JOBS_MAX};
 use crate::id::JobId;
+use crate::store::output::{ReadRevisions, Revisions};
 use crate::time::Instant;
 
-/// Jobs that take turns.
+/// The result of an idle job's last check.
 #[derive(Debug, Default)]
-struct Rotation {
-    jobs: VecDeque<JobId>,
-    polled_at: Instant,
-    pause: Duration,
-}
-
-impl Rotation {
-    fn due(&self) -> Option<Instant> {
-        (!self.jobs.is_empty()).then(|| self.polled_at + self.pause)
-    }
-
-    fn take(&mut self, now: Instant) -> Option<Vec<JobId>> {
-        self.due().filter(|due| *due <= now)?;
-        let jobs: Vec<_> = self.jobs.iter().take(POLLED_JOBS_MAX).copied().collect();
-        self.jobs.rotate_left(jobs.len());
-        self.polled_at = now;
-        Some(jobs)
-    }
+struct Checked {
+    revision: Option<i64>,
+    writes: Option<i64>,
 }
 
 /// The followed jobs of one process.
 #[derive(Debug, Default)]
 pub struct PollSchedule {
-    active: Rotation,
-    idle: Rotation,
     active_until: BTreeMap<JobId, Instant>,
-    alert_until: Instant,
+    polled_at: Instant,
+    pause: Duration,
+    idle: BTreeMap<JobId, Checked>,
+    checked_at: Instant,
 }
 
 impl PollSchedule {
-    /// Adds a job, or keeps it active.
+    /// Adds a job, or keeps it active. Call it if a poll has found a change or has failed.
     pub fn activate(&mut self, now: Instant, job: JobId) {
-        if self.active_until.insert(job, now + ACTIVE_FOR).is_none() {
-            self.active.jobs.push_back(job);
-        }
+        self.idle.remove(&job);
+        self.active_until.insert(job, now + ACTIVE_FOR);
     }
 
     /// Notes a follower that is new or behind, and so may get no announcements.
     pub fn hurry(&mut self, now: Instant, job: JobId) {
-        self.active.pause = POLL_PAUSES.0;
+        self.pause = POLL_PAUSES.0;
         self.activate(now, job);
     }
 
-    /// Notes that a poll has found a change.
-    pub fn changed(&mut self, now: Instant, job: JobId) {
-        if !self.active_until.contains_key(&job) {
-            (self.alert_until, self.idle.pause) = (now + ALERT_FOR, POLL_PAUSES.1);
-        }
-        self.activate(now, job);
+    /// Forgets the jobs without followers.
+    pub fn retain(&mut self, is_followed: impl Fn(&JobId) -> bool) {
+        self.active_until.retain(|job, _| is_followed(job));
+        self.idle.retain(|job, _| is_followed(job));
     }
 
-    /// Returns when to call [`take`](Self::take), if there are any jobs.
+    /// Returns when the next poll or check is due, if there are any jobs.
     pub fn due(&self) -> Option<Instant> {
-        self.active.due().into_iter().chain(self.idle.due()).min()
+        self.poll_due().into_iter().chain(self.check_due()).min()
     }
 
-    /// Forgets the jobs without followers, and returns those to poll now.
-    pub fn take(&mut self, now: Instant, is_followed: impl Fn(&JobId) -> bool) -> Vec<JobId> {
-        self.idle.jobs.retain(|job| is_followed(job) && !self.active_until.contains_key(job));
+    fn poll_due(&self) -> Option<Instant> {
+        let polls = self.active_until.len().div_ceil(POLLED_JOBS_MAX) as u32;
+        (polls > 0).then(|| self.polled_at + (self.pause * polls).min(POLL_PAUSES.1))
+    }
+
+    fn check_due(&self) -> Option<Instant> {
+        (!self.idle.is_empty()).then(|| self.checked_at + POLL_PAUSES.1)
+    }
+
+    /// Returns the active jobs if their poll is due.
+    pub fn take_polls(&mut self, now: Instant) -> Vec<JobId> {
+        if self.poll_due().is_none_or(|due| due > now) {
+            return Vec::new();
+        }
+        (self.polled_at, self.pause) = (now, (self.pause * 2).clamp(POLL_PAUSES.0, POLL_PAUSES.1));
+        if self.idle.is_empty() {
+            self.checked_at = now;
+        }
+        let jobs = self.active_until.keys().copied().collect();
         self.active_until.retain(|job, until| {
-            if is_followed(job) && *until <= now {
-                self.idle.jobs.push_back(*job);
+            if *until <= now {
+                self.idle.insert(*job, Checked::default());
             }
-            is_followed(job) && *until > now
+            *until > now
         });
-        self.active.jobs.retain(|job| self.active_until.contains_key(job));
-        let mut jobs = Vec::new();
-        if let Some(active) = self.active.take(now) {
-            self.active.pause = (self.active.pause * 2).clamp(POLL_PAUSES.0, POLL_PAUSES.1);
-            jobs.extend(active);
-        }
-        if let Some(idle) = self.idle.take(now) {
-            let extra = if now < self.alert_until { 0 } else { idle.len() as u32 - 1 };
-            self.idle.pause = POLL_PAUSES.1 + POLL_PAUSES.1 * extra / JOBS_PER_POLL_COST;
-            jobs.extend(idle);
-        }
         jobs
+    }
+
+    /// Returns the requests that check the idle jobs, if they are due.
+    pub fn take_checks(&mut self, now: Instant) -> Vec<ReadRevisions> {
+        if self.check_due().is_none_or(|due| due > now) {
+            return Vec::new();
+        }
+        self.checked_at = now;
+        let idle: Vec<_> = self.idle.iter().map(|(job, it)| (*job, it.writes)).collect();
+        let checks = idle.chunks(CHECKED_JOBS_MAX).map(|jobs| ReadRevisions {
+            jobs: jobs.iter().map(|it| it.0).collect(),
+            since: jobs[0].1.filter(|writes| jobs.iter().all(|it| it.1 == Some(*writes))),
+        });
+        checks.collect()
+    }
+
+    /// Takes the response to a check of `jobs`, and returns those to poll now.
+    pub fn checked(&mut self, jobs: &[JobId], found: &Revisions) -> Vec<JobId> {
+        let mut changed = Vec::new();
+        for (job, &revision) in jobs.iter().zip(&found.jobs) {
+            let Some(known) = self.idle.get_mut(job) else { continue };
+            known.writes = found.writes;
+            if known.revision.replace(revision) != Some(revision) {
+                changed.push(*job);
+            }
+        }
+        changed
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn job(n: usize) -> JobId {
         JobId::from_bytes((n as u128).to_be_bytes())
     }
 
-    fn second(n: u64) -> Instant {
-        Instant::ZERO + Duration::from_secs(n)
+    /// A schedule and a store in virtual time.
+    #[derive(Default)]
+    struct World {
+        schedule: PollSchedule,
+        now: Instant,
+        revisions: BTreeMap<JobId, i64>,
+        writes: i64,
     }
 
-    /// Returns a schedule whose jobs are idle, and were last polled in second 10.
-    fn idle(jobs: usize) -> PollSchedule {
-        let mut schedule = PollSchedule::default();
-        (0..jobs).for_each(|n| schedule.hurry(Instant::ZERO, job(n)));
-        schedule.take(second(10), |_| true);
-        schedule
-    }
-
-    fn polls_until(schedule: &mut PollSchedule, end: u64) -> Vec<Vec<JobId>> {
-        let mut polls = Vec::new();
-        while let Some(due) = schedule.due().filter(|due| *due <= second(end)) {
-            polls.push(schedule.take(due.max(second(10)), |_| true));
+    impl World {
+        fn idle(jobs: usize) -> Self {
+            let mut world = Self::default();
+            for n in 0..jobs {
+                world.revisions.insert(job(n), 1);
+                world.schedule.hurry(Instant::ZERO, job(n));
+            }
+            world.run(ACTIVE_FOR * 2);
+            world
         }
-        polls
+
+        /// Returns the polled jobs, and the number of revisions that the store has read.
+        fn run(&mut self, time: Duration) -> (Vec<JobId>, usize) {
+            let (end, mut polled, mut read) = (self.now + time, Vec::new(), 0);
+            while let Some(due) = self.schedule.due().filter(|due| *due <= end) {
+                self.now = self.now.max(due);
+                for check in self.schedule.take_checks(self.now) {
+                    let writes = Some(self.writes);
+                    let jobs = check.jobs.iter().filter(|_| check.since != writes);
+                    let found =
+                        Revisions { writes, jobs: jobs.map(|it| self.revisions[it]).collect() };
+                    read += found.jobs.len();
+                    polled.extend(self.schedule.checked(&check.jobs, &found));
+                }
+                polled.extend(self.schedule.take_polls(self.now));
+            }
+            self.now = end;
+            (polled, read)
+        }
     }
 
     #[test]
-    fn any_number_of_idle_jobs_costs_as_much_as_one_and_all_are_polled() {
-        let costs = [1, 2, 50, 129, 1_000].map(|jobs| {
-            let mut schedule = idle(jobs);
-            let polls = polls_until(&mut schedule, 30);
-            assert_eq!(BTreeSet::from_iter(polls.concat()).len(), jobs);
-            assert!(schedule.take(second(60), |_| false).is_empty());
-            assert_eq!(schedule.due(), None);
-            polls.iter().map(|it| JOBS_PER_POLL_COST + it.len() as u32 - 1).sum::<u32>()
-        });
-        assert!(costs.iter().all(|cost| *cost <= costs[0]), "{costs:?}");
+    fn idle_jobs_are_read_only_after_a_write_and_a_change_is_polled_within_one_pause() {
+        for jobs in [1, 2, 129, 1_000, 3_000] {
+            let mut world = World::idle(jobs);
+            assert_eq!(world.run(ACTIVE_FOR), (vec![], 0));
+            world.revisions.insert(job(jobs - 1), 2);
+            world.writes += 1;
+            assert_eq!(world.run(POLL_PAUSES.1), (vec![job(jobs - 1)], jobs));
+            world.schedule.retain(|_| false);
+            assert_eq!(world.schedule.due(), None);
+        }
     }
 
     #[test]
     fn an_active_job_is_polled_without_the_idle_ones() {
-        let mut schedule = idle(1_000);
-        schedule.hurry(second(10), job(7));
-        assert_eq!(polls_until(&mut schedule, 11), [[job(7)]; 5]);
+        let mut world = World::idle(1_000);
+        world.schedule.hurry(world.now, job(7));
+        assert_eq!(world.run(Duration::from_secs(1)), (vec![job(7); 5], 0));
     }
 
     #[test]
-    fn an_unannounced_change_speeds_up_the_polls_of_all_idle_jobs() {
-        let mut schedule = idle(1_000);
-        schedule.changed(second(10), job(7));
-        assert_eq!(BTreeSet::from_iter(polls_until(&mut schedule, 14).concat()).len(), 1_000);
+    fn any_number_of_active_jobs_is_polled_within_one_pause() {
+        let mut world = World::idle(1_000);
+        (0..1_000).for_each(|n| world.schedule.activate(world.now, job(n)));
+        world.run(POLL_PAUSES.1);
+        assert_eq!(world.run(POLL_PAUSES.1).0, Vec::from_iter((0..1_000).map(job)));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod limits;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 
 use self::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
@@ -105,4 +106,32 @@ pub struct ReadOutputEnds {
 
 impl Request for ReadOutputEnds {
     type Response = Vec<Option<u64>>;
+}
+
+/// Reads a *revision* of each job: a number that changes whenever its [row](super::JobRow) or the end of its
+/// output does. It may also change at other times.
+#[derive(Clone, Debug)]
+pub struct ReadRevisions {
+    /// The jobs.
+    pub jobs: Vec<JobId>,
+    /// The [`Revisions::writes`] of an earlier response about these jobs.
+    pub since: Option<i64>,
+}
+
+/// The response to [`ReadRevisions`].
+#[derive(Clone, Debug)]
+pub struct Revisions {
+    /// A number that changes whenever any job does, if the store has one.
+    pub writes: Option<i64>,
+    /// The revisions in the order of the request, with 0 for an unknown job. Empty if `since` is still current.
+    pub jobs: Vec<i64>,
+}
+
+impl Request for ReadRevisions {
+    type Response = Revisions;
+}
+
+/// Derives a revision from a job's values, for a store whose rows have no version.
+pub fn revision_of(values: impl Hash) -> i64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(values).cast_signed()
 }

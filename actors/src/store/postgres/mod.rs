@@ -92,7 +92,7 @@ use meshwork_protocol::store::nodes::{
     CheckWrites, ForgetNodes, ListCrashed, ListNodes, RequestDrain, WriteReport,
 };
 use meshwork_protocol::store::operator::{ReadBursts, ReadOptions};
-use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds};
+use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, ReadRevisions};
 use meshwork_protocol::store::relay::{SendHints, SwapParcels};
 use meshwork_protocol::store::resume::{ReadEvents, ResumeFlow};
 use meshwork_protocol::store::retention_rules::{ListEnded, PruneListed};
@@ -339,7 +339,7 @@ tasks! {
     Jobs, Write: SwapParcels;
     // An attempt reads its output on the connection that started it, as it does its steps.
     Jobs, Write: AppendOutput, ReadOutput;
-    Leases, Write: ReadOutputEnds;
+    Leases, Write: ReadOutputEnds, ReadRevisions;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;
     Leases, Write: ClaimsOf, Lookup, NextDue, HandlersOf, ReadJob, ReadPrerequisites, ReadMailbox;
     Bulk, Write: CountJobs, Unserved, ListJobs, ListQueues, WasQueueUsed, Replay, Prune, ReadBursts;

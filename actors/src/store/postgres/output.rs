@@ -3,17 +3,20 @@
 use actix_rt::time::Instant;
 use meshwork_protocol::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
 use meshwork_protocol::store::StoreResult;
-use meshwork_protocol::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+use meshwork_protocol::store::output::{
+    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+};
 use tokio_postgres::Row;
 
 use super::link::{Link, Trouble};
-use super::reads::Read;
-use super::rows::{RowError, number, unsigned, uuid};
+use super::reads::{Read, server_limit};
+use super::rows::{RowError, millis, number, unsigned, uuid};
 use super::session::{Access, Session, Tries};
 use super::step::{Step, step};
 use super::task::Task;
 
 const APPEND: &str = "SELECT meshwork.append_output($1, $2, $3, $4, $5, $6, $7)";
+const REVISIONS: &str = "SELECT * FROM meshwork.read_revisions($1, $2, $3)";
 const PAGE: &str = "
     SELECT next_offset, bytes, is_outline, body FROM (
         SELECT c.*, min(c.bytes) OVER () AS first_bytes FROM (
@@ -86,5 +89,17 @@ impl Read for ReadOutputEnds {
 
     fn response(&self, rows: &[Row]) -> Result<Vec<Option<u64>>, RowError> {
         rows.iter().map(|row| row.try_get::<_, Option<i64>>(0)?.map(unsigned).transpose()).collect()
+    }
+}
+
+impl Task for ReadRevisions {
+    async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Revisions> {
+        let read = async |link: &Link, _: bool| -> Result<Revisions, Trouble> {
+            let ids: Vec<_> = self.jobs.iter().map(uuid).collect();
+            let lock_ms = millis(server_limit(deadline)).max(1);
+            let row = link.call(step!(REVISIONS, ids, self.since, lock_ms)).await?;
+            Ok(Revisions { writes: row.try_get(0)?, jobs: row.try_get(1)? })
+        };
+        session.run(&mut Tries::new(Access::Read, deadline), read).await
     }
 }

@@ -104,7 +104,7 @@ async fn read(session: &mut Session, deadline: Instant, query: &Step<'_>) -> Sto
 }
 
 /// Returns how long the server may take. It gives up first, so that the connection stays usable.
-fn server_limit(deadline: Instant) -> Duration {
+pub(super) fn server_limit(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now()) * 9 / 10
 }
 

@@ -3,7 +3,10 @@
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::Claim;
 use meshwork_protocol::output::limits::{PAGE_BYTES, PAGE_CHUNKS_MAX};
-use meshwork_protocol::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+use meshwork_protocol::store::output::{
+    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+    revision_of,
+};
 use rusqlite::{OptionalExtension, Row};
 
 use super::columns::{number, unsigned};
@@ -22,6 +25,10 @@ const TRIM: &str = "
     )";
 const END: &str = "
     SELECT j.seq, coalesce((SELECT max(next_offset) FROM meshwork_output WHERE job = j.seq), 0) FROM jobs j WHERE j.id = ?1";
+const REVISION: &str = "
+    SELECT s.state, s.attempts, s.token, s.error, s.progress,
+        CASE WHEN s.has_output THEN (SELECT max(next_offset) FROM meshwork_output WHERE job = s.seq) END
+    FROM jobs j JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
 const READ: &str = "
     SELECT next_offset, bytes, is_outline, body FROM meshwork_output
     WHERE job = ?1 AND next_offset > ?2 AND is_outline >= ?3 ORDER BY next_offset";
@@ -108,5 +115,32 @@ impl Operation for ReadOutputEnds {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let ends = self.jobs.iter().map(|job| end(tx, job).map(|found| found.map(|it| it.1)));
         ends.collect::<rusqlite::Result<_>>().map(Ok)
+    }
+}
+
+fn revision(row: &Row<'_>) -> rusqlite::Result<i64> {
+    <(i64, i64, i64, Option<String>, Option<String>, Option<i64>)>::try_from(row).map(revision_of)
+}
+
+impl Operation for ReadRevisions {
+    const PRECEDENCE: Precedence = Precedence::Read;
+
+    fn follows_inbox(&self) -> bool {
+        true
+    }
+
+    fn units(&self) -> usize {
+        self.jobs.len()
+    }
+
+    fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
+        let mut read = tx.connection.prepare_cached(REVISION)?;
+        let mut jobs = Vec::with_capacity(self.jobs.len());
+        for job in &self.jobs {
+            let found =
+                or_holder(tx, job, |id| read.query_row([id.as_bytes()], revision).optional())?;
+            jobs.push(found.unwrap_or(0));
+        }
+        Ok(Ok(Revisions { writes: None, jobs }))
     }
 }

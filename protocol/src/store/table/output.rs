@@ -5,7 +5,10 @@ use crate::id::JobId;
 use crate::job::JobState;
 use crate::store::clock::StoreTime;
 use crate::store::error::StoreResult;
-use crate::store::output::{AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds};
+use crate::store::output::{
+    AppendOutput, Appended, Chunk, ReadOutput, ReadOutputEnds, ReadRevisions, Revisions,
+    revision_of,
+};
 
 impl JobTable {
     /// Returns the output of a job, if the job is known.
@@ -42,5 +45,16 @@ impl Apply<ReadOutputEnds> for JobTable {
     fn apply(&mut self, _: StoreTime, m: &ReadOutputEnds) -> StoreResult<Vec<Option<u64>>> {
         let end = |chunks: &[Chunk]| chunks.last().map_or(0, |it| it.next);
         Ok(m.jobs.iter().map(|job| self.output(job).map(end)).collect())
+    }
+}
+
+impl Apply<ReadRevisions> for JobTable {
+    fn apply(&mut self, _: StoreTime, m: &ReadRevisions) -> StoreResult<Revisions> {
+        let revision = |row: &Row| {
+            revision_of((format!("{:?}", row.report()), row.output.last().map(|it| it.next)))
+        };
+        let rows = m.jobs.iter().map(|job| self.rows.get(self.seqs.get(job)?));
+        let jobs = rows.map(|row| row.map_or(0, |row| revision(row))).collect();
+        Ok(Revisions { writes: None, jobs })
     }
 }

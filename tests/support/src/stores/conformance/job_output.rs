@@ -1,11 +1,19 @@
 //! The output of jobs.
 
-use meshwork_protocol::output::limits::{OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX};
+use meshwork_protocol::job::{Due, JobSpec};
+use meshwork_protocol::output::limits::{
+    ACTIVE_FOR, OUTPUT_BYTES_MAX, PAGE_BYTES, PAGE_CHUNKS_MAX, POLL_PAUSES,
+};
+use meshwork_protocol::output::polls::PollSchedule;
+use meshwork_protocol::progress::Progress;
 use meshwork_protocol::store::output::Appended::{NotOwner, Stored};
 use meshwork_protocol::store::output::{AppendOutput, ReadOutput, ReadOutputEnds, Wanted};
 use meshwork_protocol::store::runs::ReadFlow;
+use meshwork_protocol::store::{Cancel, NoteProgress, Reap};
+use meshwork_protocol::time::Instant;
 
-use super::flow_fixtures::{begin, delete, die, retry, running};
+use super::fixtures::{after, expiring};
+use super::flow_fixtures::{MS, begin, delete, die, retry, running};
 use crate::stores::*;
 
 async fn page(t: &Subject, wanted: Wanted) -> Vec<u64> {
@@ -65,4 +73,49 @@ pub(super) async fn output_is_paged_trimmed_and_deleted_with_its_job(t: Subject)
     delete(&t, 1).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     assert!(page(&t, Wanted::Last).await.is_empty());
+}
+
+pub(super) async fn one_check_finds_any_change_among_idle_followed_jobs(t: Subject) {
+    const JOBS: u64 = 300;
+    let later = |job: JobSpec| JobSpec { due: Due::After { ms: 3_600_000 }, ..job };
+    let a = begin(&t, [1, 2, 3].map(spec)).await;
+    let jobs = [after(4, &[(1, true)]), after(5, &[(2, true)]), expiring(6, Due::After { ms: 5 })];
+    let jobs = jobs.into_iter().chain((7..=JOBS).map(spec).map(later));
+    insert(&t.store, &a, jobs.map(|job| unclaimed(job, "a")).collect()).await;
+
+    let (mut schedule, mut now) = (PollSchedule::default(), Instant::ZERO + ACTIVE_FOR);
+    (1..=JOBS).for_each(|n| schedule.activate(Instant::ZERO, id(n)));
+    schedule.take_polls(now);
+    let mut changed = async || {
+        now = now + POLL_PAUSES.1;
+        let check = schedule.take_checks(now).remove(0);
+        let found = ask(&t.store, check.clone()).await.unwrap();
+        let jobs = schedule.checked(&check.jobs, &found);
+        Vec::from_iter((1..=JOBS).filter(|n| jobs.contains(&id(*n))))
+    };
+    assert_eq!(changed().await, Vec::from_iter(1..=JOBS));
+    assert!(changed().await.is_empty());
+    for n in [1, 2] {
+        append_output(&t.store, claim(1, 1), n, n).await;
+        assert_eq!(changed().await, [1], "output");
+        let progress = [(claim(2, 1), Progress::new(n, 2, ""))].into();
+        ask(&t.store, NoteProgress { progress }).await.unwrap();
+        assert_eq!(changed().await, [2], "progress");
+    }
+    t.clock.advance(5 * MS);
+    claim_due(&t.store, &a, 9).await;
+    assert_eq!(changed().await, [6], "expiry");
+    finish(&t.store, vec![succeeded(1, 1)]).await;
+    claim_due(&t.store, &a, 9).await;
+    assert_eq!(changed().await, [1, 4], "a released dependant");
+    die(&t, 2).await;
+    assert_eq!(changed().await, [2, 5], "a cancelled dependant");
+    ask(&t.store, Cancel { jobs: vec![id(7), id(JOBS)] }).await.unwrap();
+    assert_eq!(changed().await, [7, JOBS], "cancelling");
+    assert!(retry(&t, 7).await);
+    assert_eq!(changed().await, [7], "retrying");
+    delete(&t, JOBS).await;
+    assert_eq!(changed().await, [JOBS], "deleting");
+    ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
+    assert!(changed().await.contains(&3), "reaping");
 }

@@ -74,6 +74,7 @@ cases! {
     job_output {
         only_the_running_owner_appends_output_and_only_once,
         output_is_paged_trimmed_and_deleted_with_its_job,
+        one_check_finds_any_change_among_idle_followed_jobs,
     }
     relay {
         parcels_are_taken_once_in_batches_or_returned,

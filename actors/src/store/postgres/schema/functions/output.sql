@@ -1,4 +1,4 @@
--- Appends to the output of jobs. `protocol/src/store/output.rs` has the rules.
+-- Appends to the output of jobs, and finds their changes. `protocol/src/store/output.rs` has the rules.
 
 -- Returns for each chunk whether it is stored, or null if its job is locked. Waiting for one lock would delay the output
 -- of all other jobs, and could deadlock.
@@ -39,4 +39,31 @@ BEGIN
         );
     END LOOP;
     RETURN coalesce(answers, '{}');
+END $$;
+
+-- Returns the revisions of jobs, unless `writes` equals `since`.
+--
+-- `writes` grows with every transaction of the server that has written and ended, except for lease renewals: each of
+-- those is one transaction, adds 1 to `renewals` and changes no job. A standby's snapshot does not list the open
+-- transactions, so it has no such count.
+CREATE OR REPLACE FUNCTION meshwork.read_revisions(
+    ids uuid[], since bigint, lock_ms bigint, OUT writes bigint, OUT revisions bigint[]
+) LANGUAGE plpgsql {INDEX_PLANS} AS $$
+DECLARE
+    settings text := set_config('lock_timeout', lock_ms::text, true);
+BEGIN
+    SELECT pg_snapshot_xmax(c.seen)::text::bigint - (SELECT count(*) FROM pg_snapshot_xip(c.seen))
+        - (SELECT coalesce(sum(n.renewals), 0) FROM meshwork.nodes n)
+    INTO writes FROM pg_current_snapshot() c(seen) WHERE NOT pg_is_in_recovery();
+    IF writes = since THEN
+        revisions := '{}';
+        RETURN;
+    END IF;
+    revisions := ARRAY(
+        SELECT coalesce((
+            SELECT s.xmin::text::bigint # coalesce(CASE WHEN s.has_output THEN (
+                SELECT o.next_offset << 32 FROM meshwork.output o WHERE o.job = s.id ORDER BY o.next_offset DESC LIMIT 1
+            ) END, 0) FROM meshwork.job_states s WHERE s.id = u.id
+        ), 0) FROM unnest(ids) WITH ORDINALITY u(id, nth) ORDER BY u.nth
+    );
 END $$;

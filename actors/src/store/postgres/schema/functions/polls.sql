@@ -42,6 +42,7 @@ BEGIN
 END $$;
 
 -- Renews a lease, and lists the node's running jobs that have been cancelled. `renewed` is null if the lease is lost.
+-- Its transaction must change no job, because `read_revisions` ignores it.
 CREATE OR REPLACE FUNCTION meshwork.renew(
     epoch bigint, name text, of_generation bigint, memory text,
     OUT renewed bigint, OUT oldest_version integer, OUT ids uuid[], OUT tokens bigint[], OUT is_untidy boolean,
