@@ -70,12 +70,15 @@ async fn publish(node: &Mesh, topic: &Topic<Line>, lines: &[Line]) -> Result<()>
     Ok(())
 }
 
-/// Lets all threads fall asleep, and returns the microseconds from publishing to receiving.
+/// Returns the microseconds from publishing to receiving. A pause lets all threads fall asleep first.
 async fn delay(
+    pause: Option<Duration>,
     subscriber: &mut impl Subscriber,
     publish: impl Future<Output = Result<()>>,
 ) -> Result<f64> {
-    sleep(Duration::from_millis(1)).await;
+    if let Some(pause) = pause {
+        sleep(pause).await;
+    }
     let began = Instant::now();
     publish.await?;
     subscriber.receive().await?;
@@ -87,16 +90,19 @@ pub(crate) async fn latency(nodes: &[Mesh], it: &mut Figures) -> Result<()> {
     let (redis, topic, line) = (Redis::start().await?, Topic::<Line>::new("latency"), lines(1));
     let mut ours = nodes[1].subscribe_to(&topic).await?;
     let (mut publisher, mut theirs) = (redis.connect().await?, redis.subscribe().await?);
-    for _ in 0..3 {
+    let modes = [
+        (Some(Duration::from_millis(1)), ["latency_us", "latency_redis_us", "latency_over_redis"]),
+        (None, ["busy_latency_us", "busy_latency_redis_us", "busy_latency_over_redis"]),
+    ];
+    for (pause, [our_key, their_key, ratio_key]) in modes.repeat(3) {
         let (mut our_delays, mut their_delays) = (Vec::new(), Vec::new());
         for _ in 0..500 {
-            our_delays.push(delay(&mut ours, publish(&nodes[0], &topic, &line)).await?);
-            their_delays.push(delay(&mut theirs, publisher.publish(&line)).await?);
+            our_delays.push(delay(pause, &mut ours, publish(&nodes[0], &topic, &line)).await?);
+            their_delays.push(delay(pause, &mut theirs, publisher.publish(&line)).await?);
             publisher.read().await?;
         }
-        let ratio = it.add("latency_us", median(our_delays))
-            / it.add("latency_redis_us", median(their_delays));
-        it.add("latency_over_redis", ratio);
+        let ratio = it.add(our_key, median(our_delays)) / it.add(their_key, median(their_delays));
+        it.add(ratio_key, ratio);
     }
     Ok(())
 }

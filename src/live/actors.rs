@@ -30,7 +30,7 @@ async fn watch<A: DurableActor>(
     key: &str,
 ) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
     let reader = live.subscribe(Subject::Actor(tenant.clone(), address(A::NAME, key).into()))?;
-    Subscription::begin(reader, decode::<A>, decode::<A>).await
+    Subscription::begin(reader, |item| decode::<A>(item).ok(), decode::<A>).await
 }
 
 impl Mesh {

@@ -16,7 +16,8 @@ use meshwork_protocol::live::error::LiveError;
 /// How often a quiet subscription checks whether its actor has stopped, which actix does not announce.
 const CHECK_RECIPIENT_EVERY: Duration = Duration::from_secs(2);
 
-type Decode<T> = fn(&Item) -> Result<T, String>;
+type DecodeEvent<E> = fn(&Item) -> Option<E>;
+type DecodeSnapshot<S> = fn(&Item) -> Result<S, String>;
 
 /// A stream of events of type `E` from any node, with snapshots of type `S`.
 ///
@@ -28,8 +29,8 @@ type Decode<T> = fn(&Item) -> Result<T, String>;
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E, S = ()> {
     reader: Reader,
-    event: Decode<E>,
-    snapshot: Decode<S>,
+    event: DecodeEvent<E>,
+    snapshot: DecodeSnapshot<S>,
     /// The item to deliver next, as a snapshot.
     held: Option<Item>,
     /// Whether the last snapshot could not be decoded, so that the next event has to serve as one.
@@ -40,8 +41,8 @@ impl<E, S> Subscription<E, S> {
     /// Waits for the first snapshot.
     pub(super) async fn begin(
         mut reader: Reader,
-        event: Decode<E>,
-        snapshot: Decode<S>,
+        event: DecodeEvent<E>,
+        snapshot: DecodeSnapshot<S>,
     ) -> Result<Self, LiveError> {
         let Some(Delivery::Snapshot(first)) = reader.next().await else {
             return Err(LiveError::Stopped);
@@ -54,8 +55,8 @@ impl<E, S> Subscription<E, S> {
     ///
     /// # Cancel safety
     /// Dropping the future loses no delivery.
-    pub async fn recv(&mut self) -> Option<Delivery<E, S>> {
-        self.next().await
+    pub fn recv(&mut self) -> impl Future<Output = Option<Delivery<E, S>>> {
+        self.next()
     }
 }
 
@@ -103,7 +104,7 @@ impl<E, S> Subscription<E, S> {
                 Some(Delivery::Event(item)) if !self.lacks_snapshot => {
                     let event = (self.event)(&item);
                     return Poll::Ready(Some(
-                        event.map_or_else(|_| self.skip(item), Delivery::Event),
+                        event.map_or_else(|| self.skip(item), Delivery::Event),
                     ));
                 }
                 Some(Delivery::Event(item) | Delivery::Snapshot(item)) => self.held = Some(item),
@@ -122,9 +123,9 @@ impl<E, S> Stream for Subscription<E, S> {
         let this = self.get_mut();
         if this.held.is_none()
             && !this.lacks_snapshot
-            && let Some(item) = this.reader.lend_next()
+            && let Some(item) = ready!(this.reader.poll_lend(task))
         {
-            if let Ok(event) = (this.event)(item) {
+            if let Some(event) = (this.event)(item) {
                 return Poll::Ready(Some(Delivery::Event(event)));
             }
             let item = item.clone();

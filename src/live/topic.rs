@@ -76,8 +76,8 @@ fn encode(message: &impl Serialize) -> Result<Payload, LiveError> {
     serde_json::to_vec(message).map(Payload).map_err(|error| LiveError::NotJson(error.to_string()))
 }
 
-fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(item: &Item) -> Result<T, String> {
-    item.decoded(|bytes| serde_json::from_slice::<T>(bytes).map_err(|error| error.to_string()))
+fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(item: &Item) -> Option<T> {
+    item.decoded(|bytes| serde_json::from_slice(bytes).ok())
 }
 
 async fn subscribe<T>(live: &Live, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>

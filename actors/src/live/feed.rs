@@ -23,6 +23,17 @@ impl From<Payload> for Slot {
     }
 }
 
+impl Slot {
+    #[inline(never)]
+    fn decode<T: Clone + Send + Sync + 'static>(
+        &self,
+        decode: fn(&[u8]) -> Option<T>,
+    ) -> Option<T> {
+        let cached = self.decoded.get_or_init(|| Box::new(decode(&self.bytes)));
+        cached.downcast_ref::<Option<T>>().cloned().unwrap_or_else(|| decode(&self.bytes))
+    }
+}
+
 /// An event or a snapshot, which all subscribers in this process share.
 #[derive(Clone, Debug)]
 pub struct Item {
@@ -44,10 +55,17 @@ impl Item {
         &self.batch[self.at].bytes
     }
 
-    /// Decodes the contents, or clones the `T` that another subscriber has decoded.
-    pub fn decoded<T: Clone + Send + Sync + 'static>(&self, decode: impl Fn(&[u8]) -> T) -> T {
-        let cached = self.batch[self.at].decoded.get_or_init(|| Box::new(decode(self.bytes())));
-        cached.downcast_ref::<T>().cloned().unwrap_or_else(|| decode(self.bytes()))
+    /// Clones the `T` that another subscriber has decoded, or else decodes the contents.
+    #[inline]
+    pub fn decoded<T: Clone + Send + Sync + 'static>(
+        &self,
+        decode: fn(&[u8]) -> Option<T>,
+    ) -> Option<T> {
+        let slot = &self.batch[self.at];
+        match slot.decoded.get().and_then(|cached| cached.downcast_ref::<Option<T>>()) {
+            Some(cached) => cached.clone(),
+            None => slot.decode(decode),
+        }
     }
 }
 

@@ -24,8 +24,8 @@ use super::quota::{Quota, Room};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::subscribers::Delivery;
 
-/// Each poll uses one of the 128 units of tokio's budget, so a subscriber yields within 1,024 events.
-const EVENTS_PER_POLL: usize = 8;
+/// A task has 128 units of tokio's budget, so a subscriber yields within 1,024 events.
+const EVENTS_PER_UNIT: usize = 8;
 
 /// A request to the hub. Each holds a permit or returns one, which bounds their queue.
 pub(super) enum Command {
@@ -288,13 +288,19 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Lends the next event if it needs no poll, which saves the lock and the reference count.
+    /// Lends the next event of the current batch, if any, which saves the lock and the reference count.
     #[inline]
-    pub fn lend_next(&mut self) -> Option<&Item> {
-        let event =
-            self.event.as_mut().filter(|it| !(it.at + 1).is_multiple_of(EVENTS_PER_POLL))?;
-        event.advance().then_some(event)
+    pub fn poll_lend(&mut self, task: &mut Context<'_>) -> Poll<Option<&Item>> {
+        let Some(event) = &mut self.event else { return Poll::Ready(None) };
+        if (event.at + 1).is_multiple_of(EVENTS_PER_UNIT) {
+            ready!(spend_budget(task));
+        }
+        Poll::Ready(event.advance().then_some(event))
     }
+}
+
+fn spend_budget(task: &mut Context<'_>) -> Poll<()> {
+    coop::poll_proceed(task).map(|budget| budget.made_progress())
 }
 
 impl Stream for Reader {
