@@ -11,56 +11,69 @@ use meshwork::{Limit, LimitTarget, MeshBuilder};
 use meshwork_test_support::folder_in_memory;
 use meshwork_test_support::generated::handler::node;
 use meshwork_test_support::generated::harness::{
-    HOUR, assert_all, check_with_restarts, difference, enqueue, is_over, same_effects, seeds,
+    HOUR, assert_all, check_with_pruning, check_with_restarts, difference, enqueue, is_over,
+    same_effects, seeds,
 };
 use meshwork_test_support::generated::program::{Mix, Op, Program, Reference};
 use meshwork_test_support::generated::world::{Effect, World};
 
-/// Runs families on a simulated clock. The `operator` acts after each hour.
-async fn simulate(
-    seeds: Range<u64>,
-    mix: Mix,
-    mut operator: impl AsyncFnMut(&World, &Mesh),
-) -> World {
+/// What happens to finished jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum History {
+    Kept,
+    Pruned,
+}
+
+/// Runs families on a simulated clock. The operator acts after each hour.
+async fn simulate(seeds: Range<u64>, mix: Mix, history: History) -> World {
     let world = World::new(HOUR);
     let test = TestMesh::start(node(&world)).await.unwrap();
     world.lock().mesh = Some(test.mesh().clone());
-    enqueue(test.mesh(), seeds, mix).await;
+    if history == History::Pruned {
+        let client = test.client().await;
+        world.lock().pruner = Some((client, mix));
+    }
+    enqueue(test.mesh(), seeds.clone(), mix).await;
     for hour in 0..100 {
         world.lock().now = hour;
         test.drain().await;
         while world.send_signals(test.mesh()).await | world.rewind(test.mesh()).await {
             test.drain().await;
         }
-        operator(&world, test.mesh()).await;
+        if mix == Mix::Unruly {
+            meddle(&world, test.mesh(), seeds.clone()).await;
+        }
+        world.prune().await.unwrap();
         if is_over(&world, test.mesh()).await {
             break;
         }
         test.advance(HOUR);
     }
     world.lock().mesh = None;
+    world.stop_pruning();
     world
+}
+
+fn same_effects_and_times(program: &Program, effects: &[Effect]) -> Option<String> {
+    let expected = Reference::effects(program).into_iter().map(|(it, at)| format!("{it} at {at}"));
+    difference(expected.collect(), effects.iter().map(|it| format!("{} at {}", it.name, it.at)))
 }
 
 #[actix::test]
 async fn suspension_changes_neither_effects_nor_their_times() {
-    let world = simulate(seeds(70), Mix::Smooth, async |_, _| ()).await;
-    assert_all(&world, seeds(70), Mix::Smooth, |program, effects| {
-        let expected =
-            Reference::effects(program).into_iter().map(|(it, at)| format!("{it} at {at}"));
-        difference(expected.collect(), effects.iter().map(|it| format!("{} at {}", it.name, it.at)))
-    });
+    let world = simulate(seeds(70), Mix::Smooth, History::Kept).await;
+    assert_all(&world, seeds(70), Mix::Smooth, same_effects_and_times);
 }
 
 #[actix::test]
 async fn failed_attempts_and_mistakes_change_no_effect() {
-    let world = simulate(seeds(70), Mix::Faulty, async |_, _| ()).await;
+    let world = simulate(seeds(70), Mix::Faulty, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Faulty, same_effects);
 }
 
 #[actix::test]
 async fn retrying_a_family_after_an_outage_finishes_it() {
-    let world = simulate(seeds(70), Mix::Outages, async |_, _| ()).await;
+    let world = simulate(seeds(70), Mix::Outages, History::Kept).await;
     assert_all(&world, seeds(70), Mix::Outages, same_effects);
 }
 
@@ -100,27 +113,50 @@ fn undone_as_a_whole(program: &Program, effects: &[Effect]) -> Option<String> {
     left.map(|it| format!("{it} was not undone")).or((!has("next".into())).then(|| "stuck".into()))
 }
 
+/// Cancels, wakes, deletes and retries jobs at random.
+async fn meddle(world: &World, mesh: &Mesh, seeds: Range<u64>) {
+    let hour = world.lock().now;
+    for seed in seeds.filter(|_| hour < 20) {
+        let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);
+        for (path, job) in world.family(seed, |it| it.jobs.clone()) {
+            // A root that is retried has left its place in the serial key.
+            match rng.u8(..16) {
+                0 => mesh.cancel_all(vec![job]).await,
+                1 => mesh.run_now(vec![job]).await,
+                2..5 => mesh.delete_jobs(vec![job]).await,
+                5..9 if !path.is_empty() => mesh.retry_all(vec![job]).await,
+                _ => continue,
+            }
+            .unwrap();
+        }
+    }
+}
+
 #[actix::test]
 async fn a_family_is_undone_as_a_whole_whatever_an_operator_does() {
-    let operator = async |world: &World, mesh: &Mesh| {
-        let hour = world.lock().now;
-        for seed in seeds(120).filter(|_| hour < 20) {
-            let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);
-            for (path, job) in world.family(seed, |it| it.jobs.clone()) {
-                // A root that is retried has left its place in the serial key.
-                match rng.u8(..16) {
-                    0 => mesh.cancel_all(vec![job]).await,
-                    1 => mesh.run_now(vec![job]).await,
-                    2..5 => mesh.delete_jobs(vec![job]).await,
-                    5..9 if !path.is_empty() => mesh.retry_all(vec![job]).await,
-                    _ => continue,
-                }
-                .unwrap();
-            }
-        }
-    };
-    let world = simulate(seeds(120), Mix::Unruly, operator).await;
+    let world = simulate(seeds(120), Mix::Unruly, History::Kept).await;
     assert_all(&world, seeds(120), Mix::Unruly, undone_as_a_whole);
+}
+
+#[actix::test]
+async fn a_family_is_undone_as_a_whole_whatever_is_pruned() {
+    let world = simulate(seeds(60), Mix::Unruly, History::Pruned).await;
+    assert_all(&world, seeds(60), Mix::Unruly, undone_as_a_whole);
+}
+
+#[actix::test]
+async fn pruning_changes_no_effect() {
+    for mix in [Mix::Smooth, Mix::Faulty, Mix::Outages] {
+        let world = simulate(seeds(30), mix, History::Pruned).await;
+        let check = if mix == Mix::Smooth { same_effects_and_times } else { same_effects };
+        assert_all(&world, seeds(30), mix, check);
+    }
+}
+
+#[actix::test]
+async fn pruning_between_crashes_changes_no_effect() {
+    let folder = folder_in_memory();
+    check_with_pruning(seeds(12), Store::sqlite(folder.path().join("db"))).await;
 }
 
 async fn run_with_restarts(drains: bool, configure: fn(MeshBuilder) -> MeshBuilder) {

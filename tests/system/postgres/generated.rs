@@ -1,7 +1,7 @@
 //! The generated flows of `tests/jobs/generated.rs`, on PostgreSQL.
 
 use meshwork::MeshBuilder;
-use meshwork_test_support::generated::harness::{check_with_restarts, seeds};
+use meshwork_test_support::generated::harness::{check_with_pruning, check_with_restarts, seeds};
 use meshwork_test_support::stores::SERVER;
 
 #[actix::test]
@@ -12,4 +12,10 @@ async fn restarts_repeat_only_the_steps_that_an_aborted_node_had_begun() {
             |node: MeshBuilder| node.slots(4).store(SERVER.url(database).parse().unwrap());
         check_with_restarts(seeds(12), drains, configure).await;
     }
+}
+
+#[actix::test]
+async fn pruning_between_crashes_changes_no_effect() {
+    SERVER.create("generated_pruning", None);
+    check_with_pruning(seeds(12), SERVER.url("generated_pruning").parse().unwrap()).await;
 }

@@ -49,7 +49,12 @@ impl<T: Serialize + DeserializeOwned + 'static, const N: usize> Signal for Go<T,
 pub fn node(world: &World) -> MeshBuilder {
     let flow = async |flow: Flow, cx: JobContext, world: Data<World>| {
         world.family(flow.seed, |it| it.jobs.insert(flow.path.clone(), cx.id()));
+        // This comes between the end of a child and the replay that reads its outcome.
+        if fastrand::Rng::with_seed((flow.seed << 32) ^ cx.fencing_token()).bool() {
+            world.prune_during(flow.seed).await?;
+        }
         Run { flow: &flow, cx, world: &world, offset: flow.offset }.ops(&flow.program.ops).await?;
+        world.prune_during(flow.seed).await?;
         if flow.program.fails { Err(JobError::permanent(BUSINESS_FAILURE)) } else { Ok(()) }
     };
     let record = async |Record(seed, path, name), world: Data<World>| {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use meshwork::prelude::*;
-use meshwork::{JobState, MeshBuilder};
+use meshwork::{Client, JobState, MeshBuilder};
 
 use super::handler::{Flow, Record, node};
 use super::program::{Generator, Mix, Program, Reference};
@@ -85,13 +85,36 @@ pub async fn check_with_restarts(
     drains: bool,
     configure: impl Fn(MeshBuilder) -> MeshBuilder,
 ) {
+    check_on_a_node(seeds, Mix::Faulty, drains, None, configure).await;
+}
+
+/// Runs families on a node that is aborted again and again, while a client prunes its `store`.
+pub async fn check_with_pruning(seeds: Range<u64>, store: Store) {
+    for mix in [Mix::Smooth, Mix::Faulty] {
+        let configure = |node: MeshBuilder| node.slots(4).store(store.clone());
+        check_on_a_node(seeds.clone(), mix, false, Some(store.clone()), configure).await;
+    }
+}
+
+async fn check_on_a_node(
+    seeds: Range<u64>,
+    mix: Mix,
+    drains: bool,
+    pruned_store: Option<Store>,
+    configure: impl Fn(MeshBuilder) -> MeshBuilder,
+) {
     let world = World::new(Duration::from_millis(20));
     let start = async || configure(node(&world).bind("127.0.0.1:0")).start().await.unwrap();
     let mut mesh = start().await;
-    enqueue(&mesh, seeds.clone(), Mix::Faulty).await;
+    if let Some(store) = pruned_store {
+        let client = Client::connect(store).await.unwrap();
+        world.lock().pruner = Some((client, mix));
+    }
+    enqueue(&mesh, seeds.clone(), mix).await;
     for tick in 1..10_000 {
         tokio::time::sleep(world.tick).await;
         world.lock().now = tick;
+        world.prune().await.unwrap();
         world.send_signals(&mesh).await;
         world.rewind(&mesh).await;
         if tick % 4 == 0 && tick < 40 {
@@ -103,5 +126,6 @@ pub async fn check_with_restarts(
         }
     }
     mesh.shutdown(HOUR).await;
-    assert_all(&world, seeds, Mix::Faulty, same_effects);
+    assert_all(&world, seeds, mix, same_effects);
+    world.stop_pruning();
 }

@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use meshwork::flows::RewindError;
-use meshwork::{JobId, Mesh, SendSignal};
+use meshwork::{Client, JobId, JobState, Mesh, SendSignal};
+use meshwork_protocol::store::limits::PRUNE_MAX;
+use meshwork_protocol::store::{Prune, StoreResult};
 
-use super::program::Label;
+use super::program::{Label, Mix};
 
 #[derive(Clone, Debug)]
 pub struct Effect {
@@ -39,6 +41,12 @@ pub struct State {
     /// The flows to rewind to the step [`QUOTE`].
     pub rewinds: BTreeSet<JobId>,
     pub mesh: Option<Mesh>,
+    /// The client that prunes, if any does, and the kind of families in its store.
+    pub pruner: Option<(Client, Mix)>,
+    /// Whether a flow has run after another job of its family was removed.
+    pub has_met_pruning: bool,
+    /// The number of jobs that were pruned.
+    pub pruned: usize,
 }
 
 #[derive(Clone)]
@@ -94,6 +102,38 @@ impl World {
             }
         }
         has_rewound
+    }
+
+    /// Sends the requests of a retention period of zero, if there is a pruner.
+    pub async fn prune(&self) -> StoreResult<()> {
+        let Some((client, mix)) = self.lock().pruner.clone() else { return Ok(()) };
+        // The other mixes have dead jobs that the operator must still retry or rewind.
+        let dead = matches!(mix, Mix::Smooth | Mix::Unruly).then_some(JobState::Dead);
+        for state in [JobState::Succeeded, JobState::Cancelled].into_iter().chain(dead) {
+            let prune = Prune { state, age: Duration::ZERO, max: PRUNE_MAX };
+            let pruned = client.store().call(prune).await?;
+            self.lock().pruned += pruned;
+        }
+        Ok(())
+    }
+
+    /// Prunes while a job of the family `seed` runs, and notes whether that family has lost a job.
+    pub async fn prune_during(&self, seed: u64) -> StoreResult<()> {
+        let Some((client, _)) = self.lock().pruner.clone() else { return Ok(()) };
+        self.prune().await?;
+        let jobs: Vec<_> = self.family(seed, |it| it.jobs.values().copied().collect());
+        let has_lost_a_job = jobs.len() > client.lookup(jobs).await?.len();
+        self.lock().has_met_pruning |= has_lost_a_job;
+        Ok(())
+    }
+
+    /// Asserts that the pruner, if there is one, has reached an unfinished family, and drops it.
+    pub fn stop_pruning(&self) {
+        let state = &mut *self.lock();
+        // A seed that is repeated alone may have no child.
+        if state.pruner.take().is_some() && std::env::var_os("MESHWORK_FLOWS").is_none() {
+            assert!(state.pruned > 0 && state.has_met_pruning, "no unfinished family was pruned");
+        }
     }
 
     /// Retries the jobs of every family that has met a mistake or an outage, children first.
