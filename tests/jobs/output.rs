@@ -15,7 +15,9 @@ use meshwork_actors::runtime::fair::StartFair;
 use meshwork_actors::store::memory::MemoryStore;
 use meshwork_actors::store::messages::{Call, StoreHandle, StoreRequest};
 use meshwork_protocol::live::subject::Subject;
-use meshwork_protocol::output::limits::{ANNOUNCED_REPORTS_MAX, ITEM_BYTES_MAX, OUTPUT_BYTES_MAX};
+use meshwork_protocol::output::limits::{
+    ACTIVE_FOR, ANNOUNCED_REPORTS_MAX, ITEM_BYTES_MAX, OUTPUT_BYTES_MAX,
+};
 use meshwork_protocol::store::{Delete, StoreError, StoreResult};
 use meshwork_test_support::wait::{LIMIT, eventually};
 use tokio::sync::Semaphore;
@@ -39,8 +41,8 @@ async fn words(output: OutputStream<usize, String>) -> String {
     output.map(word).collect::<Vec<_>>().await.join(" ")
 }
 
-/// Logs the requests about output by name. It loses the reply to the first of each kind, and to all polls
-/// while the log has `deaf`.
+/// Logs the requests about output by name. It loses the reply to the first of each kind, to all polls
+/// while the log has `deaf`, and to all writes while it has `mute`.
 struct Meter(StoreHandle, Log);
 
 impl Actor for Meter {
@@ -52,8 +54,9 @@ impl<R: StoreRequest<Response: Send + 'static>> actix::Handler<Call<R>> for Mete
 
     fn handle(&mut self, Call(request): Call<R>, _: &mut Self::Context) -> Self::Result {
         let name = std::any::type_name::<R>().rsplit("::").next().unwrap();
-        let is_lost =
-            self.1.add(name) == 1 || (name == "ReadOutputEnds" && self.1.count("deaf") > 0);
+        let is_lost = self.1.add(name) == 1
+            || (name == "ReadOutputEnds" && self.1.count("deaf") > 0)
+            || (name == "AppendOutput" && self.1.count("mute") > 0);
         let reply = self.0.call(request);
         Box::pin(async move {
             let reply = reply.await;
@@ -198,6 +201,36 @@ async fn announcements_need_no_poll_and_polls_need_no_announcement() {
     log.take();
     gate.add_permits(1);
     assert_eq!(far.collect::<Vec<_>>().await, [":1", ":2", "done"]);
+}
+
+#[actix::test]
+async fn a_reader_that_pauses_until_its_job_is_idle_gets_an_unannounced_item() {
+    async fn flow(cx: JobContext) -> Result<String, JobError> {
+        let gate = cx.data::<Arc<Semaphore>>().unwrap();
+        for n in 0..3_u64 {
+            gate.acquire().await?.forget();
+            cx.emit(&n).await?;
+        }
+        pending().await
+    }
+
+    let ((store, log), gate) = (metered(), Arc::new(Semaphore::new(1)));
+    let mesh = node("a", &log, flow).data(gate.clone()).store(store).start().await.unwrap();
+    let ticket = mesh.enqueue(Enqueue::new(&Flow)).await.unwrap();
+    let mut output = mesh.output(&ticket, 0).map(word);
+    assert_eq!(output.next().await.unwrap(), ":0");
+    mesh.live().subscribe(Subject::output(ticket.id())).unwrap().next().await;
+    log.add("deaf");
+    gate.add_permits(1);
+    assert_eq!(output.next().await.unwrap(), ":1");
+
+    log.take();
+    log.add("mute");
+    gate.add_permits(1);
+    actix_rt::time::sleep(ACTIVE_FOR * 2).await;
+    assert_eq!(actix_rt::time::timeout(LIMIT, output.next()).await.unwrap().unwrap(), ":2");
+    log.take();
+    mesh.shutdown(Duration::ZERO).await;
 }
 
 #[actix::test]

@@ -155,10 +155,24 @@ impl Task {
         let mut jobs = self.schedule.take_polls(now);
         for check in checks {
             if let Some(found) = unless_fatal(self.store.call(check.clone()).await)? {
-                jobs.extend(self.schedule.checked(&check.jobs, &found));
+                let changed = BTreeSet::from_iter(self.schedule.checked(&check.jobs, &found));
+                for job in check.jobs.iter().filter(|job| !changed.contains(*job)) {
+                    self.repeat_result(*job);
+                }
+                jobs.extend(changed);
             }
         }
-        self.poll_all(&jobs).await
+        self.poll_all(&jobs).await?;
+        self.schedule.end_turn(now, self.now());
+        Ok(())
+    }
+
+    /// Sends the result of a job's last poll again. A follower waits for the next result before it
+    /// gives up on an announcement, and a slow one can begin that wait after the job has become idle.
+    fn repeat_result(&self, job: JobId) {
+        if let Some(polls) = self.jobs.get(&job) {
+            polls.send_modify(|_| {});
+        }
     }
 
     async fn poll_all(&mut self, jobs: &[JobId]) -> StoreResult<()> {

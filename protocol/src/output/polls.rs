@@ -81,6 +81,16 @@ impl PollSchedule {
         jobs
     }
 
+    /// Counts the pauses from `now` for the polls and checks that were taken at `began`. Otherwise, a
+    /// slow store would serve them back to back, and readers would wait for their pages.
+    pub fn end_turn(&mut self, began: Instant, now: Instant) {
+        for taken_at in [&mut self.polled_at, &mut self.checked_at] {
+            if *taken_at == began {
+                *taken_at = now;
+            }
+        }
+    }
+
     /// Returns the requests that check the idle jobs, if they are due.
     pub fn take_checks(&mut self, now: Instant) -> Vec<ReadRevisions> {
         if self.check_due().is_none_or(|due| due > now) {
@@ -175,6 +185,17 @@ mod tests {
         let mut world = World::idle(1_000);
         world.schedule.hurry(world.now, job(7));
         assert_eq!(world.run(Duration::from_secs(1)), (vec![job(7); 5], 0));
+    }
+
+    #[test]
+    fn a_pause_follows_a_slow_turn() {
+        let World { mut schedule, now, .. } = World::idle(5_000);
+        let began = now + POLL_PAUSES.1;
+        (0..4_000).for_each(|n| schedule.activate(began, job(n)));
+        assert_eq!(schedule.take_checks(began).len(), 1);
+        assert_eq!(schedule.take_polls(began).len(), 4_000);
+        schedule.end_turn(began, began + ACTIVE_FOR);
+        assert_eq!(schedule.due(), Some(began + ACTIVE_FOR + POLL_PAUSES.1));
     }
 
     #[test]

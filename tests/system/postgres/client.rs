@@ -1,9 +1,13 @@
 //! The client, and batches in a handler's transaction.
 
+use futures_util::StreamExt;
+use futures_util::future::join_all;
 use meshwork::prelude::*;
-use meshwork::{Client, PgTransaction, PostgresOptions};
+use meshwork::{Client, JobUpdate, PgTransaction, PostgresOptions};
 use meshwork_actors::store::postgres::{MIGRATIONS, migrate, migrate_to};
+use meshwork_protocol::output::limits::ACTIVE_FOR;
 use meshwork_test_support::stores::SERVER;
+use meshwork_test_support::wait::LIMIT;
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::database;
@@ -21,6 +25,30 @@ async fn a_client_does_not_upgrade_the_schema() {
     let error = Client::connect(Store::postgres_with(options.clone())).await.unwrap_err();
     assert!(error.to_string().contains("has the older schema version 1"), "{error}");
     assert_eq!(migrate(&options).await.unwrap().from, 1);
+}
+
+#[actix::test]
+async fn a_follower_sees_sql_change_one_of_many_idle_jobs() {
+    let name = database(&SERVER);
+    let options = PostgresOptions::new(&SERVER.url(&name)).unwrap();
+    migrate(&options).await.unwrap();
+    // No node runs, so the last job expires only when `tidy` is called.
+    let enqueue = "
+        SELECT meshwork.enqueue('count', 'null', expires_in => CASE n WHEN 1100 THEN interval '1 s' END)
+        FROM generate_series(1, 1100) n";
+    let ids = SERVER.ask(&name, enqueue);
+    let client = Client::connect(Store::postgres_with(options)).await.unwrap();
+    let mut followers: Vec<_> =
+        ids.lines().map(|id| client.follow(&Ticket::<Count>::of(id.parse().unwrap()))).collect();
+    for first in join_all(followers.iter_mut().map(StreamExt::next)).await {
+        assert!(matches!(first, Some(Ok(JobUpdate::State(_)))), "{first:?}");
+    }
+    let last = followers.last_mut().unwrap();
+    assert!(tokio::time::timeout(ACTIVE_FOR * 2, last.next()).await.is_err());
+
+    SERVER.ask(&name, "SELECT meshwork.tidy(epoch, '{}', true) FROM meshwork.store");
+    let update = tokio::time::timeout(LIMIT, last.next()).await.unwrap();
+    assert!(matches!(update, Some(Ok(JobUpdate::Finished(_)))), "{update:?}");
 }
 
 /// Enqueues a batch, and then succeeds or fails.

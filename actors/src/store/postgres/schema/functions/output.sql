@@ -45,7 +45,8 @@ END $$;
 --
 -- `writes` grows with every transaction of the server that has written and ended, except for lease renewals: each of
 -- those is one transaction, adds 1 to `renewals` and changes no job. A standby's snapshot does not list the open
--- transactions, so it has no such count.
+-- transactions, so it has no such count. A failover or a restore can set the count back, so it begins at the server's
+-- start time.
 CREATE OR REPLACE FUNCTION meshwork.read_revisions(
     ids uuid[], since bigint, lock_ms bigint, OUT writes bigint, OUT revisions bigint[]
 ) LANGUAGE plpgsql {INDEX_PLANS} AS $$
@@ -54,6 +55,7 @@ DECLARE
 BEGIN
     SELECT pg_snapshot_xmax(c.seen)::text::bigint - (SELECT count(*) FROM pg_snapshot_xip(c.seen))
         - (SELECT coalesce(sum(n.renewals), 0) FROM meshwork.nodes n)
+        + (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint
     INTO writes FROM pg_current_snapshot() c(seen) WHERE NOT pg_is_in_recovery();
     IF writes = since THEN
         revisions := '{}';
