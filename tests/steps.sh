@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions that the test scripts share: timed steps, and installing system packages.
+# Functions that the test scripts share: timed steps, named checks, and installing system packages.
 
 # Lets rustc's allocator use huge pages and reuse freed memory. Page faults are slow in a virtual machine.
 export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always,dirty_decay_ms:-1}
@@ -25,6 +25,34 @@ summary() {
   printf '%7s  total\n' "$(minutes "$SECONDS")"
 }
 
+# Exits unless each argument NAME has a function check_NAME.
+require_checks() {
+  local check
+  for check; do
+    declare -F "check_$check" >/dev/null || { echo "$0: no check is named '$check'; see the end of this file" >&2; exit 2; }
+  done
+}
+
+# Runs a check up to its first failing command, and sets check_status. Do not call it in a condition: `set -e` does
+# not apply there.
+try_check() {
+  set +e
+  (set -e; "check_$1")
+  # shellcheck disable=SC2034 # The caller reads it.
+  check_status=$?
+  set -e
+}
+
+# recall CHECK LOG: repeats why a check failed, because a CI service may keep only the end of the output.
+recall() {
+  printf '\n== %s failed\n' "$1"
+  { sed -n '/^failures:$/,/^test result/p' "$2" | tail -n 100; tail -n 20 "$2"; grep '^error\|FAILED' "$2" || true; } |
+    cut -c 1-400
+}
+
+# Type checks have their own folder, because cargo locks it while the tests are built. They never run the C code.
+only_type_checks() { export CARGO_TARGET_DIR=$PWD/target/lint CFLAGS=-O0; }
+
 # Runs a shell command as root, through sudo if necessary. If that fails, prints the command and exits.
 as_root() {
   if [ "$(id -u)" = 0 ]; then
@@ -44,7 +72,9 @@ need() { command -v "$1" >/dev/null || missing+=("${@:2}"); }
 
 install_missing() {
   [ ${#missing[@]} -gt 0 ] || return 0
-  as_root "apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends ${missing[*]}"
+  local install="DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends ${missing[*]}"
+  # Checks run in parallel, and a second apt-get would fail instead of waiting.
+  as_root "flock --close /var/lib/apt sh -c 'apt-get update -q && $install'"
   missing=()
 }
 

@@ -11,9 +11,12 @@ from generated.models import (
     BulkAction,
     Filter,
     LimitScope,
+    NewActorState,
     NewJob,
     NewLimit,
+    NewRetentionRule,
     NewSignal,
+    Rewind,
     Status,
 )
 
@@ -45,6 +48,8 @@ assert call("enqueue_job", body=NewJob(handler=""), expect=400).field == "handle
 
 dead = enqueue("fail", 30, max_attempts=1)
 assert [group.example for group in call("group_dead_jobs").groups] == [dead.id]
+assert call("list_children", dead.id).total == 0
+call("rewind_job", dead.id, body=Rewind(from_="absent"), expect=409)
 finished = [Status.SUCCEEDED, Status.DEAD]
 first = call("list_jobs", status=finished, limit=1)
 second = call("list_jobs", status=finished, cursor=first.next_)
@@ -74,6 +79,19 @@ call("get_job", dependant.id, expect=404)
 assert call("set_limit", body=NewLimit(scope=LimitScope.KEY, pattern="shop/*", concurrency=2)).changed
 assert [limit.concurrency for limit in call("list_limits").limits] == [2]
 assert call("remove_limit", scope=LimitScope.KEY, pattern="shop/*").changed
+
+written = call("replace_actor", "account", "ada", body=NewActorState(version="0", format_=0, state={"balance": 1}))
+assert [actor.key for actor in call("list_actors").actors] == ["ada"]
+assert [row.name for row in call("list_actor_types").types] == ["account"]
+assert call("get_actor_mailbox", "account", "ada").messages == []
+assert call("delete_actor", "account", "ada", version=written.version).changed
+assert call("list_singletons").singletons == []
+call("resume_singleton", "absent", expect=404)
+
+selector = "dead:handler:fail"
+assert call("set_retention", body=NewRetentionRule(selector=selector, age_ms=60_000)).changed
+assert [rule.age_ms for rule in call("list_retention").rules if rule.selector == selector] == [60_000]
+assert call("remove_retention", selector=selector).changed
 
 assert call("pause_schedule", "yearly").changed
 assert call("list_schedules").schedules[0].paused_ms
