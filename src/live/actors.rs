@@ -10,18 +10,28 @@ use meshwork_protocol::id::Tenant;
 use meshwork_protocol::live::error::LiveError;
 use meshwork_protocol::live::subject::Subject;
 
-use super::subscription::Subscription;
+use super::subscription::{Decoder, Subscription};
 use crate::client::Client;
 use crate::durable::actor::DurableActor;
 use crate::durable::codec::{CodecOf, recover};
 use crate::node::Mesh;
 
-fn decode<A: DurableActor>(item: &Item) -> Result<Option<A>, String> {
-    let record = std::str::from_utf8(item.bytes()).map_err(|error| error.to_string())?;
-    if record.is_empty() {
-        return Ok(None);
+struct States;
+
+impl<A: DurableActor> Decoder<Option<A>, Option<A>> for States {
+    fn event(item: &Item) -> Option<Option<A>> {
+        Self::snapshot(item).ok()
     }
-    Ok(recover(Decoded::load(&CodecOf::<A>(PhantomData), Some(Arc::from(record)))?.into_state()))
+
+    fn snapshot(item: &Item) -> Result<Option<A>, String> {
+        let record = std::str::from_utf8(item.bytes()).map_err(|error| error.to_string())?;
+        if record.is_empty() {
+            return Ok(None);
+        }
+        Ok(recover(
+            Decoded::load(&CodecOf::<A>(PhantomData), Some(Arc::from(record)))?.into_state(),
+        ))
+    }
 }
 
 async fn watch<A: DurableActor>(
@@ -30,7 +40,7 @@ async fn watch<A: DurableActor>(
     key: &str,
 ) -> Result<Subscription<Option<A>, Option<A>>, LiveError> {
     let reader = live.subscribe(Subject::Actor(tenant.clone(), address(A::NAME, key).into()))?;
-    Subscription::begin(reader, |item| decode::<A>(item).ok(), decode::<A>).await
+    Subscription::begin::<States>(reader).await
 }
 
 impl Mesh {

@@ -16,8 +16,13 @@ use meshwork_protocol::live::error::LiveError;
 /// How often a quiet subscription checks whether its actor has stopped, which actix does not announce.
 const CHECK_RECIPIENT_EVERY: Duration = Duration::from_secs(2);
 
-type DecodeEvent<E> = fn(&Item) -> Option<E>;
-type DecodeSnapshot<S> = fn(&Item) -> Result<S, String>;
+/// Decodes the items of one kind of subscription.
+pub(super) trait Decoder<E, S> {
+    fn event(item: &Item) -> Option<E>;
+    fn snapshot(item: &Item) -> Result<S, String>;
+}
+
+type Polled<E, S> = Poll<Option<Delivery<E, S>>>;
 
 /// A stream of events of type `E` from any node, with snapshots of type `S`.
 ///
@@ -29,8 +34,8 @@ type DecodeSnapshot<S> = fn(&Item) -> Result<S, String>;
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E, S = ()> {
     reader: Reader,
-    event: DecodeEvent<E>,
-    snapshot: DecodeSnapshot<S>,
+    /// Hides the [`Decoder`] from the public type, at the cost of one call per delivery.
+    poll: fn(&mut Self, &mut Context<'_>) -> Polled<E, S>,
     /// The item to deliver next, as a snapshot.
     held: Option<Item>,
     /// Whether the last snapshot could not be decoded, so that the next event has to serve as one.
@@ -39,16 +44,12 @@ pub struct Subscription<E, S = ()> {
 
 impl<E, S> Subscription<E, S> {
     /// Waits for the first snapshot.
-    pub(super) async fn begin(
-        mut reader: Reader,
-        event: DecodeEvent<E>,
-        snapshot: DecodeSnapshot<S>,
-    ) -> Result<Self, LiveError> {
+    pub(super) async fn begin<D: Decoder<E, S>>(mut reader: Reader) -> Result<Self, LiveError> {
         let Some(Delivery::Snapshot(first)) = reader.next().await else {
             return Err(LiveError::Stopped);
         };
-        snapshot(&first).map_err(LiveError::NotDecoded)?;
-        Ok(Self { reader, event, snapshot, held: Some(first), lacks_snapshot: false })
+        D::snapshot(&first).map_err(LiveError::NotDecoded)?;
+        Ok(Self { reader, poll: Self::poll_with::<D>, held: Some(first), lacks_snapshot: false })
     }
 
     /// Waits for the next delivery. Returns `None` once the node has stopped or the client is closed.
@@ -90,11 +91,25 @@ impl<E, S> Subscription<E, S> {
         Delivery::Missed(1)
     }
 
+    fn poll_with<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> Polled<E, S> {
+        if self.held.is_none()
+            && !self.lacks_snapshot
+            && let Some(item) = ready!(self.reader.poll_lend(task))
+        {
+            if let Some(event) = D::event(item) {
+                return Poll::Ready(Some(Delivery::Event(event)));
+            }
+            let item = item.clone();
+            return Poll::Ready(Some(self.skip(item)));
+        }
+        self.poll_reader::<D>(task)
+    }
+
     #[inline(never)]
-    fn poll_reader(&mut self, task: &mut Context<'_>) -> Poll<Option<Delivery<E, S>>> {
+    fn poll_reader<D: Decoder<E, S>>(&mut self, task: &mut Context<'_>) -> Polled<E, S> {
         loop {
             if let Some(item) = self.held.take() {
-                let snapshot = (self.snapshot)(&item);
+                let snapshot = D::snapshot(&item);
                 self.lacks_snapshot = snapshot.is_err();
                 if let Ok(snapshot) = snapshot {
                     return Poll::Ready(Some(Delivery::Snapshot(snapshot)));
@@ -102,7 +117,7 @@ impl<E, S> Subscription<E, S> {
             }
             match ready!(self.reader.poll_next_unpin(task)) {
                 Some(Delivery::Event(item)) if !self.lacks_snapshot => {
-                    let event = (self.event)(&item);
+                    let event = D::event(&item);
                     return Poll::Ready(Some(
                         event.map_or_else(|| self.skip(item), Delivery::Event),
                     ));
@@ -120,18 +135,7 @@ impl<E, S> Stream for Subscription<E, S> {
 
     #[inline]
     fn poll_next(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        if this.held.is_none()
-            && !this.lacks_snapshot
-            && let Some(item) = ready!(this.reader.poll_lend(task))
-        {
-            if let Some(event) = (this.event)(item) {
-                return Poll::Ready(Some(Delivery::Event(event)));
-            }
-            let item = item.clone();
-            return Poll::Ready(Some(this.skip(item)));
-        }
-        this.poll_reader(task)
+        (self.poll)(self.get_mut(), task)
     }
 }
 

@@ -12,7 +12,7 @@ use meshwork_protocol::live::subject::Subject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::subscription::Subscription;
+use super::subscription::{Decoder, Subscription};
 use crate::client::Client;
 use crate::node::Mesh;
 
@@ -76,8 +76,17 @@ fn encode(message: &impl Serialize) -> Result<Payload, LiveError> {
     serde_json::to_vec(message).map(Payload).map_err(|error| LiveError::NotJson(error.to_string()))
 }
 
-fn decode<T: DeserializeOwned + Clone + Send + Sync + 'static>(item: &Item) -> Option<T> {
-    item.decoded(|bytes| serde_json::from_slice(bytes).ok())
+struct Messages;
+
+impl<T: DeserializeOwned + Clone + Send + Sync + 'static> Decoder<T, ()> for Messages {
+    #[inline]
+    fn event(item: &Item) -> Option<T> {
+        item.decoded(|bytes| serde_json::from_slice(bytes).ok())
+    }
+
+    fn snapshot(_: &Item) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 async fn subscribe<T>(live: &Live, topic: &Topic<T>) -> Result<Subscription<T>, LiveError>
@@ -85,7 +94,7 @@ where
     T: DeserializeOwned + Clone + Send + Sync + 'static,
 {
     let reader = live.subscribe(topic.subject.clone())?;
-    Subscription::<T>::begin(reader, decode::<T>, |_| Ok(())).await
+    Subscription::begin::<Messages>(reader).await
 }
 
 impl Mesh {
