@@ -38,7 +38,7 @@ async fn main() -> Result<()> {
         output::streams(&database(&server), &mut it).await?;
     }
     if idle {
-        output::idle(&database(&server), &mut it).await?;
+        output::idle(&mut it).await?;
     }
     report::print_json(&it.print("PostgreSQL"));
     Ok(())

@@ -11,10 +11,11 @@ use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use meshwork::live::{OutputStream, OutputUpdate};
 use meshwork::prelude::*;
-use meshwork_bench_support::cluster::{Cluster, NoOp, builder};
+use meshwork_bench_support::cluster::{Cluster, NoOp, builder, database};
 use meshwork_bench_support::cpu::ServerCpu;
 use meshwork_bench_support::figures::Figures;
 use meshwork_bench_support::median::median;
+use meshwork_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
@@ -24,8 +25,8 @@ const ITEMS_PER_JOB: u32 = 250;
 /// The connections that share the baseline's inserts.
 const POOL: u32 = 20;
 const READERS: usize = 1_000;
-/// Two lease renewals of each node, and one renewal of the subscriptions.
-const IDLE: Duration = Duration::from_secs(10);
+/// One period of autovacuum and of the nodes' housekeeping.
+const IDLE: Duration = Duration::from_secs(60);
 /// The time for the ring to settle, or for the readers' polls to slow down.
 const SETTLE: Duration = Duration::from_secs(5);
 
@@ -164,7 +165,7 @@ pub(crate) async fn streams(url: &str, it: &mut Figures) -> Result<()> {
 async fn idle_load(node: &Mesh, cpu: &ServerCpu, tickets: &[Ticket<Emit>]) -> Result<f64> {
     let readers: Vec<_> =
         tickets.iter().map(|job| actix_rt::spawn(read(node.output(job, 0)))).collect();
-    sleep(SETTLE).await;
+    sleep(2 * SETTLE).await;
     let before = cpu.read()?;
     sleep(IDLE).await;
     let used = cpu.read()?.saturating_sub(before);
@@ -179,19 +180,21 @@ async fn idle_load(node: &Mesh, cpu: &ServerCpu, tickets: &[Ticket<Emit>]) -> Re
 }
 
 /// Compares the server's whole load with one reader, and with many that each wait for a different job.
-pub(crate) async fn idle(url: &str, it: &mut Figures) -> Result<()> {
-    let (cluster, monitor, cpu) = start(url).await?;
-    let later = |_| Enqueue::new(&Emit(Duration::ZERO)).run_after(Duration::from_secs(86_400));
-    let tickets = cluster[1].enqueue_all((0..READERS).map(later)).await?;
-    monitor.batch_execute("VACUUM ANALYZE").await?;
-    let (mut one, mut many) = (0.0, 0.0);
-    // This order cancels a steady drift of the load.
-    for readers in [1, READERS, READERS, 1] {
-        let mean = if readers == 1 { &mut one } else { &mut many };
-        *mean += idle_load(&cluster[0], &cpu, &tickets[..readers]).await? / 2.0;
-    }
+/// The two run at the same time on a server each, so that both meet the same periodic work.
+pub(crate) async fn idle(it: &mut Figures) -> Result<()> {
+    let load = async |url: &str, readers: usize| {
+        let (cluster, monitor, cpu) = start(url).await?;
+        let later = |_| Enqueue::new(&Emit(Duration::ZERO)).run_after(Duration::from_secs(86_400));
+        let tickets = cluster[1].enqueue_all((0..READERS).map(later)).await?;
+        monitor.batch_execute("VACUUM ANALYZE").await?;
+        let load = idle_load(&cluster[0], &cpu, &tickets[..readers]).await;
+        cluster.stop().await;
+        load
+    };
+    let servers = [Server::start(true), Server::start(true)];
+    let [first, second] = servers.each_ref().map(database);
+    let (one, many) = tokio::try_join!(load(&first, 1), load(&second, READERS))?;
     let ratio = it.add("idle_many_ms_per_s", many) / it.add("idle_one_ms_per_s", one);
     it.add("idle_many_over_one", ratio);
-    cluster.stop().await;
     Ok(())
 }
