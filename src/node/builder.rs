@@ -124,6 +124,9 @@ impl Mesh {
     ///
     /// The name must be unique in the mesh and consist of 1 to 64 bytes of visible text without
     /// spaces. It is validated when the node starts.
+    ///
+    /// The node keeps its jobs in memory unless it gets a [`store`](MeshBuilder::store). For the
+    /// replicas of a service, prefer [`Mesh::on`].
     pub fn builder(id: impl AsRef<str>) -> MeshBuilder {
         MeshBuilder::new(id.as_ref())
     }

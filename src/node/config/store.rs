@@ -18,8 +18,7 @@ use meshwork_protocol::store::StoreError;
 
 /// The database in which a node keeps jobs and leases. All nodes of a mesh must use the same store.
 ///
-/// Pass it to [`MeshBuilder::store`](crate::MeshBuilder::store). The database is opened when the
-/// node starts.
+/// Pass it to [`Mesh::on`](crate::Mesh::on). The database is opened when the node starts.
 ///
 /// # Examples
 ///
@@ -27,10 +26,10 @@ use meshwork_protocol::store::StoreError;
 /// # #[cfg(all(feature = "sqlite", feature = "postgres"))] {
 /// use meshwork::{Mesh, Store};
 ///
-/// let one_machine = Mesh::builder("a").store(Store::sqlite("jobs.db"));
+/// let one_machine = Mesh::on(Store::sqlite("jobs.db"));
 ///
 /// let postgres = Store::postgres("postgres://app@db.example.org/app").expect("a valid URL");
-/// let many_machines = Mesh::builder("b").store(postgres);
+/// let many_machines = Mesh::on(postgres);
 /// # }
 /// ```
 #[doc(alias = "database")]
@@ -172,7 +171,7 @@ impl Store {
     /// ```
     /// use meshwork::{Mesh, Store};
     ///
-    /// let node = Mesh::builder("a").store(Store::shared_file("app.db"));
+    /// let node = Mesh::on(Store::shared_file("app.db"));
     /// ```
     #[cfg(feature = "sqlite")]
     pub fn shared_file(path: impl Into<PathBuf>) -> Self {
