@@ -54,7 +54,7 @@ fn store_outage_fails_a_start_but_does_not_starve_the_watchdog() {
     until("the lease is lost", || running.log().contains("RUNBOOK.md#lease-lost"));
     running.assert_is_fed();
 
-    let mut starting = Service::start(&flags);
+    let mut starting = Service::start(&[&flags[..], &["--store-wait", "2s"]].concat());
     assert_eq!(starting.wait(), Some(1));
     let sent = starting.pending().concat();
     assert!(sent.starts_with("STATUS=--db: ") && sent.lines().count() == 1, "{sent}");
