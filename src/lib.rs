@@ -94,7 +94,7 @@
 //! | `web` | The live dashboard, HTTP health checks, and tenant isolation for actix-web. Enables `metrics`. |
 //! | `logs` | Stores the `tracing` events of failed attempts. |
 //! | `otel` | OpenTelemetry traces. |
-//! | `cli` (default) | The `meshwork` binary. Enables `sqlite`, `postgres`, `settings` and `web`. |
+//! | `cli` (default) | The `meshwork` binary. Enables all of the above except `sqlx` and `otel`. |
 //!
 //! To use meshwork as a library, set `default-features = false` and enable the features you need.
 //!

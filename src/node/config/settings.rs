@@ -799,8 +799,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "drain_limit",
         Field::Time(|c| &mut c.drain_limit, Duration::ZERO..=DAY),
-        "How long running jobs have to finish during a graceful shutdown. Keep it 15s below your \
-         supervisor's kill timeout, because the rest of the shutdown can take that long if the \
+        "How long running jobs have to finish during a graceful shutdown. Keep it 30s below your \
+         supervisor's kill timeout, because the rest of the shutdown can take 15s if the \
          database is unavailable.",
     )
     .or("drain"),
