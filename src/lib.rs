@@ -122,6 +122,15 @@ mod guide {
     struct Debounce;
     #[doc = include_str!("../docs/jobs/workers.md")]
     struct Workers;
+    #[doc = include_str!("../docs/operating/security.md")]
+    struct Security;
+    #[cfg(feature = "metrics")]
+    #[doc = include_str!("../docs/operating/monitoring.md")]
+    struct Monitoring;
+    #[doc = include_str!("../docs/operating/nodes.md")]
+    struct Nodes;
+    #[doc = include_str!("../docs/operating/deploying.md")]
+    struct Deploying;
 }
 
 /// Compiles the example on the settings page.
