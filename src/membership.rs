@@ -24,7 +24,7 @@ pub use meshwork_actors::membership::member_table::MemberTable;
 pub use meshwork_actors::membership::messages::MembershipDelivery;
 pub use meshwork_actors::runtime::overseer::Joining;
 pub use meshwork_protocol::handlers::HandlersDigest;
-pub use meshwork_protocol::id::{Generation, Owner};
+pub use meshwork_protocol::id::{Generation, Incarnation, Owner};
 pub use meshwork_protocol::member::{Accusers, Member, MemberState};
 pub use meshwork_protocol::membership::config::SwimConfig;
 pub use meshwork_protocol::membership::hash_ring::HashRing;

@@ -6,6 +6,7 @@ mod actors;
 mod admin;
 mod circles;
 mod docs;
+mod exports;
 mod flows;
 mod growth;
 mod imports;
@@ -14,6 +15,7 @@ mod public_api;
 mod recipients;
 mod runtime;
 mod settings;
+mod signatures;
 mod sources;
 
 use std::io::Write;

@@ -14,109 +14,12 @@ use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use quote::ToTokens;
-use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type, UseTree, Visibility};
+use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type};
 
-use crate::sources::{Crate, SourceFile, crates, is_test, workspace};
+use crate::exports::{Libraries, Module, exports, exports_where, is_hidden, is_public, name_of};
+use crate::sources::{Crate, is_test, workspace};
 
 const GOLDEN: &str = "tests/golden/public_api.txt";
-
-/// The libraries, by the name that a path begins with.
-struct Libraries(BTreeMap<String, Crate>);
-
-/// A module of one of them.
-#[derive(Clone, Copy)]
-struct Module<'a> {
-    library: &'a str,
-    file: &'a SourceFile,
-}
-
-impl Libraries {
-    fn read() -> Self {
-        let names = ["meshwork_protocol", "meshwork_actors", "crate"].map(String::from);
-        Self(names.into_iter().zip(crates()).collect())
-    }
-
-    fn module(&self, library: &str, path: &[String]) -> Option<Module<'_>> {
-        let (library, sources) = self.0.get_key_value(library)?;
-        let file = sources.files.iter().find(|file| file.module == path)?;
-        Some(Module { library, file })
-    }
-
-    /// Follows `path`, as a file writes it, to the module and the name of its item.
-    fn resolve(&self, from: Module<'_>, path: &[String]) -> Option<(Module<'_>, String)> {
-        let (name, modules) = path.split_last()?;
-        let (library, modules) = match modules.first().map(String::as_str) {
-            Some("crate") => (from.library, modules[1..].to_vec()),
-            Some("self") => (from.library, [&from.file.module, &modules[1..]].concat()),
-            Some("super") => {
-                let levels = modules.iter().take_while(|name| *name == "super").count();
-                let above = &from.file.module[..from.file.module.len().checked_sub(levels)?];
-                (from.library, [above, &modules[levels..]].concat())
-            }
-            Some(first) if self.0.contains_key(first) => (first, modules[1..].to_vec()),
-            _ => (from.library, [&from.file.module, modules].concat()),
-        };
-        let module = self.module(library, &modules)?;
-        if module.file.syntax.items.iter().any(|item| name_of(item).as_ref() == Some(name)) {
-            return Some((module, name.clone()));
-        }
-        let mut uses = exports(module.file);
-        // A name alone is another crate.
-        uses.retain(|(as_name, to)| as_name == name && to.len() > 1 || as_name == "*");
-        uses.into_iter().find_map(|(as_name, mut path)| {
-            if as_name == "*" {
-                path.push(name.clone());
-            }
-            self.resolve(module, &path)
-        })
-    }
-}
-
-fn name_of(item: &Item) -> Option<String> {
-    let ident = match item {
-        Item::Const(item) => &item.ident,
-        Item::Enum(item) => &item.ident,
-        Item::Fn(item) => &item.sig.ident,
-        Item::Struct(item) => &item.ident,
-        Item::Trait(item) => &item.ident,
-        Item::Type(item) => &item.ident,
-        _ => return None,
-    };
-    Some(ident.to_string())
-}
-
-/// The names that a file makes public of others', and the paths that they stand for; `*` for all.
-fn exports(file: &SourceFile) -> Vec<(String, Vec<String>)> {
-    exports_where(file, |_| true)
-}
-
-/// Returns the exports whose attributes pass `keep`.
-fn exports_where(file: &SourceFile, keep: fn(&[Attribute]) -> bool) -> Vec<(String, Vec<String>)> {
-    fn collect(tree: &UseTree, path: &[String], to: &mut Vec<(String, Vec<String>)>) {
-        let with = |last: &dyn ToString| [path, &[last.to_string()]].concat();
-        match tree {
-            UseTree::Path(tree) => collect(&tree.tree, &with(&tree.ident), to),
-            UseTree::Name(tree) => to.push((tree.ident.to_string(), with(&tree.ident))),
-            UseTree::Rename(tree) => to.push((tree.rename.to_string(), with(&tree.ident))),
-            UseTree::Glob(_) => to.push(("*".into(), path.to_vec())),
-            UseTree::Group(tree) => tree.items.iter().for_each(|tree| collect(tree, path, to)),
-        }
-    }
-    let mut all = Vec::new();
-    for item in &file.syntax.items {
-        if let Item::Use(item) = item
-            && is_public(&item.vis)
-            && keep(&item.attrs)
-        {
-            collect(&item.tree, &[], &mut all);
-        }
-    }
-    all
-}
-
-fn is_public(visibility: &Visibility) -> bool {
-    matches!(visibility, Visibility::Public(_))
-}
 
 /// Tokens as one line.
 fn line(tokens: &impl ToTokens) -> String {
@@ -334,10 +237,6 @@ fn the_public_api_is_as_it_was() {
         gone.concat(),
         new.concat()
     );
-}
-
-fn is_hidden(attributes: &[Attribute]) -> bool {
-    attributes.iter().any(|it| line(&it.meta) == "doc(hidden)")
 }
 
 #[test]

@@ -26,6 +26,7 @@ pub struct RingKeeper {
 impl RingKeeper {
     /// Creates the actor that keeps the shared hash ring `ring` up to date, starting from its
     /// current value.
+    #[doc(hidden)]
     pub fn new(ring: Arc<ArcSwap<HashRing>>, metrics: Arc<Metrics>) -> Self {
         Self { ring, members: RingMembers::default(), metrics }
     }

@@ -240,6 +240,7 @@ impl Store {
 
     /// Uses a store that is already running, so that several nodes in one process can share it. The
     /// code that started the store is responsible for closing it.
+    #[doc(hidden)]
     pub fn shared(handle: StoreHandle) -> Self {
         Self(Kind::Shared(Box::new(handle)))
     }
