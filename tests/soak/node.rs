@@ -1,12 +1,14 @@
 //! A process of the shop: a node, and on one of them the visitors whose requests are timed.
 
 use std::io;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use meshwork::DurableActor;
 use meshwork::prelude::*;
 use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -76,8 +78,12 @@ async fn timed<T>(name: &str, request: impl Future<Output = T>) -> T {
 
 /// Does a fixed amount of work without meshwork. Like a request, it computes and waits for other threads.
 async fn baseline() {
+    // The default pool grows on a busy machine, which would look like a leak of threads and memory.
+    static ONE_THREAD: LazyLock<Runtime> = LazyLock::new(|| {
+        Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime starts")
+    });
     for _ in 0..8 {
         let work = || serde_json::json!(Vec::from_iter(0..300)).to_string();
-        spawn_blocking(work).await.expect("the work does not panic");
+        ONE_THREAD.spawn_blocking(work).await.expect("the work does not panic");
     }
 }
