@@ -17,7 +17,7 @@ use quote::ToTokens;
 use syn::{Attribute, Fields, ImplItem, Item, TraitItem, Type};
 
 use crate::exports::{Libraries, Module, exports, exports_where, is_hidden, is_public, name_of};
-use crate::sources::{Crate, is_test, workspace};
+use crate::sources::{Crate, SourceFile, is_test, workspace};
 
 const GOLDEN: &str = "tests/golden/public_api.txt";
 
@@ -241,8 +241,8 @@ fn the_public_api_is_as_it_was() {
 
 #[test]
 fn the_root_documents_few_names_and_hides_only_released_ones() {
-    let libraries = Libraries::read();
-    let root = libraries.module("crate", &[]).unwrap().file;
+    let syntax = syn::parse_file(include_str!("../../src/lib.rs")).unwrap();
+    let root = &SourceFile { path: "src/lib.rs".into(), module: Vec::new(), syntax };
     let documented = exports_where(root, |attributes| !is_hidden(attributes)).len();
     assert!(documented <= 55, "the root documents {documented} names; move some to their topics");
     let released = include_str!("../released/68ddb6a3/public_api.txt");
