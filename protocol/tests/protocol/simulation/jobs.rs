@@ -39,8 +39,10 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
         not_unique += world.wanted().filter(|(job, wanted)| wanted.awaits != **job).count();
     });
     println!("{seeds} seeds, {:.1} a second", f64::from(seeds) / begun.elapsed().as_secs_f64());
+    // Stealing needs a link.
+    let possible = if meshwork_test_support::is_unlinked() { 0 } else { 10 };
     // A victim rarely has to retake its offer, so a shortened run goes on until it has seen that.
-    while (200..1_000).contains(&seeds) && steps.len() < 10 {
+    while (200..1_000).contains(&seeds) && steps.len() < possible {
         seeds += 1;
         println!("further seed {seeds}");
         let mut world = chaos(u64::from(seeds), |_| ());
@@ -48,7 +50,7 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
         steps.extend(world.steal_steps().iter().map(|(_, _, step)| *step));
     }
     // What never happened was not tried.
-    assert!(seeds < 200 || steps.len() == 10, "of a steal, only these were seen: {steps:?}");
+    assert!(seeds < 200 || steps.len() == possible, "steps of a steal that were seen: {steps:?}");
     assert!(seeds < 200 || not_unique > 0, "no job had a unique key that another had");
 }
 
