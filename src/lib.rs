@@ -307,44 +307,57 @@ pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, S
 pub use outcome::{JobFailed, Outcome};
 
 // Released paths of the items that are documented in a module. They stay, and the list never grows.
+// A hidden path counts as public API for cargo-semver-checks only if it is also deprecated. rustc does
+// not warn about a deprecated re-export.
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::admin`")]
 pub use admin::{
     AttemptError, AttemptRecord, BadCursor, Charges, Counts, FoundJob, JobDetails, JobFilter,
     JobPage, JobQuery, JobRow, JobScope, JobState, JobStatus, JobSummary, ListPlace, QueueError,
     QueueStatus, SearchCursor, SearchPage, UnknownStatus, UnservedHandler,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::durable_actors`")]
 pub use durable_actors::StateError;
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::encryption`")]
 pub use encryption::{Encryption, Key, KeyError, KeyId, Keyring, KeyringError, read_key_file};
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::flows`")]
 pub use flows::StepRecord;
 #[cfg(feature = "postgres")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::flows`")]
 pub use flows::{StepRecorder, StepStatement};
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::handlers`")]
 pub use handlers::{
     AttemptHook, AttemptResult, BlockingHandler, ChunkHandler, DataType, EndedJob, FromAttempt,
     JobHandler, Middleware, Next, Prerequisites, RetryPolicy,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::jobs`")]
 pub use jobs::{
     Accepted, DebounceError, Due, EnqueueOptions, HandlerName, JobUpdate, Metadata, MetadataError,
     Overrides, Place, Prerequisite, Progress, QueueName, Recorded, TraceContext, UntypedEnqueue,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::limits`")]
 pub use limits::{
     InvalidLimit, LimitError, LimitScope, LimitStatus, LimitTarget, LimitUse, TenantOptions,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::membership`")]
 pub use membership::{
     Accusers, Change, Generation, HashRing, Joining, LocalHealth, Member, MemberState, MemberTable,
     MembershipDelivery, MembershipEvent, MembershipSnapshot, NodeState, NodeStatus, QueueRates,
     SwimConfig, Tags, TagsError,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::messages`")]
 pub use messages::{Await, OwnerOf, SubscribeJobs, SubscribeMembership};
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::monitoring`")]
 pub use monitoring::{
     Activity, Attention, AttentionKind, ByName, ByPeer, GossipActivity, HealthCheck, HealthReport,
     Histogram, JobActivity, JobCounters as Flow, JobDelivery, JobEvent, Load, MetricsSnapshot,
@@ -353,27 +366,35 @@ pub use monitoring::{
 };
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::passes`")]
 pub use passes::{Passes, worker_main};
 #[cfg(feature = "periodic")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::periodic`")]
 pub use periodic::{CatchUp, ScheduleChangeError, ScheduleError, ScheduleSource, ScheduleStatus};
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::plumbing`")]
 pub use plumbing::{
     ActorRecord, Addressee, Connecting, Connector, DirectLinks, Edge, Links, Share, Stream,
     TcpConnector, Transmit, WiringRecord,
 };
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::setup`")]
 pub use setup::{ConfigError, Finding, Placement, Setting, Severity};
 #[cfg(feature = "settings")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::setup`")]
 pub use setup::{SettingError, parse_duration};
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
 pub use stores::{CrashRule, Retention, StoreClock};
 #[cfg(feature = "sqlite")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
 pub use stores::{Durability, SqliteOptions};
 #[cfg(feature = "postgres")]
 #[doc(hidden)]
+#[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
 pub use stores::{PostgresOptions, UrlError};
 
 // The result of the deprecated `Mesh::job`, and what the binary needs from the library.

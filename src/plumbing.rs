@@ -5,6 +5,9 @@
 //! A [`WiringRecord`] lists a node's actors, each message route as an [`Edge`], and each access to
 //! shared state as a [`Share`].
 //!
+//! A [`StoreHandle`] is the argument of [`Store::shared`](crate::Store::shared). Its fields and methods
+//! belong to `meshwork-actors`, and can change in any release.
+//!
 //! # Examples
 //!
 //! ```
@@ -15,6 +18,8 @@
 //! let node = Mesh::builder("worker-1").links(Arc::new(DirectLinks));
 //! ```
 
+#[doc(no_inline)]
+pub use meshwork_actors::store::messages::StoreHandle;
 pub use meshwork_protocol::wire::datagram::Addressee;
 
 pub use crate::links::{Connecting, Connector, DirectLinks, Links, Stream, TcpConnector, Transmit};

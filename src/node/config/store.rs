@@ -240,7 +240,9 @@ impl Store {
 
     /// Uses a store that is already running, so that several nodes in one process can share it. The
     /// code that started the store is responsible for closing it.
-    #[doc(hidden)]
+    ///
+    /// This serves tools that start a store actor of `meshwork-actors` themselves. In an application,
+    /// give each node the same file or URL instead.
     pub fn shared(handle: StoreHandle) -> Self {
         Self(Kind::Shared(Box::new(handle)))
     }
