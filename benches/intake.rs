@@ -1,0 +1,120 @@
+//! Measures how fast the `meshwork` binary accepts jobs over HTTP and from files, on SQLite.
+//!
+//! Run with `cargo bench --bench intake [-- --against=BINARY --json]`. `--against` takes the absolute
+//! path of another build, such as one with other compiler settings, and the two take turns. Each figure,
+//! the ratio too, is the median of its rounds. No job runs.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use meshwork_bench_support::figures::Figures;
+use meshwork_bench_support::report;
+use meshwork_test_support::process::Process;
+use meshwork_test_support::program;
+use serde_json::{Map, json};
+
+const ROUNDS: usize = 7;
+const CONNECTIONS: usize = 32;
+const REQUESTS_PER_CONNECTION: usize = 500;
+const IMPORTED_JOBS: usize = 50_000;
+const NOTE: &str = "Bitte an der Hintertür abgeben und zweimal läuten";
+
+/// Gets a command for the binary and its working folder, and returns the jobs per second.
+type Workload = fn(Command, &Path) -> f64;
+
+const WORKLOADS: [(&str, Workload); 3] =
+    [("http", http), ("json_lines", json_lines), ("utf16_csv", utf16_csv)];
+
+fn job(order: usize) -> String {
+    json!({ "handler": "ship", "arguments": { "order": order, "note": NOTE } }).to_string()
+}
+
+fn http(mut binary: Command, _: &Path) -> f64 {
+    binary.args(["node", "--db=jobs.db", "--socket=node.sock", "--http=127.0.0.1:0"]);
+    let mut node = Process::spawn(binary.stdout(Stdio::piped()).stderr(Stdio::null()));
+    let mut lines = BufReader::new(node.stdout.take().expect("a pipe")).lines();
+    let page = lines.find_map(|line| Some(line.ok()?.strip_prefix("page http://")?.to_owned()));
+    let page = page.expect("the node prints the address of its page");
+    let (address, token) = page.split_once("/#token=").expect("a token");
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        for _ in 0..CONNECTIONS {
+            scope.spawn(|| post_jobs(address, token).expect("the node responds"));
+        }
+    });
+    (CONNECTIONS * REQUESTS_PER_CONNECTION) as f64 / began.elapsed().as_secs_f64()
+}
+
+/// Enqueues one job after another on one connection.
+fn post_jobs(address: &str, token: &str) -> anyhow::Result<()> {
+    let mut stream = BufReader::new(TcpStream::connect(address)?);
+    for body in (0..REQUESTS_PER_CONNECTION).map(job) {
+        let request = format!(
+            "POST /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.get_mut().write_all(request.as_bytes())?;
+        let mut head = String::new();
+        while stream.read_line(&mut head)? > "\r\n".len() {}
+        assert!(head.starts_with("HTTP/1.1 201"), "{head}");
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        stream.read_exact(&mut vec![0; length.expect("a length").parse()?])?;
+    }
+    Ok(())
+}
+
+fn json_lines(mut binary: Command, folder: &Path) -> f64 {
+    let text: String = (0..IMPORTED_JOBS).map(|order| job(order) + "\n").collect();
+    import(binary.arg("enqueue"), folder, text.as_bytes())
+}
+
+fn utf16_csv(mut binary: Command, folder: &Path) -> f64 {
+    let mut text = String::from("\u{feff}order,note\r\n");
+    text.extend((0..IMPORTED_JOBS).map(|order| format!("{order},{NOTE}\r\n")));
+    let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    import(binary.args(["enqueue", "ship"]), folder, &bytes)
+}
+
+fn import(enqueue: &mut Command, folder: &Path, file: &[u8]) -> f64 {
+    std::fs::write(folder.join("input"), file).expect("the file is written");
+    let began = Instant::now();
+    succeed(enqueue.args(["--db=jobs.db", "--from=input"]));
+    IMPORTED_JOBS as f64 / began.elapsed().as_secs_f64()
+}
+
+fn succeed(command: &mut Command) {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn run(workload: Workload, path: &Path) -> f64 {
+    let folder = tempfile::tempdir().expect("a folder");
+    let binary = || {
+        let mut command = Command::new(path);
+        command.env_clear().current_dir(&folder);
+        command
+    };
+    succeed(binary().args(["migrate", "--db=jobs.db"]));
+    workload(binary(), folder.path())
+}
+
+fn main() {
+    let other = std::env::args().find_map(|it| it.strip_prefix("--against=").map(PathBuf::from));
+    let mut all = Map::new();
+    for (name, workload) in WORKLOADS {
+        let mut figures = Figures::default();
+        for _ in 0..ROUNDS {
+            let ours = figures.add("jobs_per_s", run(workload, program::meshwork_path()));
+            if let Some(other) = &other {
+                let theirs = figures.add("other_jobs_per_s", run(workload, other));
+                figures.add("ratio", ours / theirs);
+            }
+        }
+        all.insert(name.to_owned(), figures.print(name));
+    }
+    report::print_json(&all);
+}
