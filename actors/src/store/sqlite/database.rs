@@ -62,6 +62,8 @@ pub(super) struct Database {
     last_checkpoint: Cell<Option<Instant>>,
     /// The size to which SQLite cuts the log back when it starts over.
     log_bytes_max: u64,
+    /// Whether the log is larger than that, and no reader held up its last checkpoint.
+    has_copied_log: Cell<bool>,
     /// When a shared file was last checked for planner statistics.
     last_statistics: Cell<Option<Instant>>,
     /// Whether the file is waiting for a checkpoint to cut off the pages that were given up.
@@ -125,6 +127,7 @@ impl Database {
             last_start: Cell::default(),
             last_checkpoint: Cell::default(),
             log_bytes_max,
+            has_copied_log: Cell::default(),
             last_statistics: Cell::default(),
             has_shrunk: Cell::default(),
             failures: Throttle::new(FAILURES_EVERY),
@@ -186,6 +189,7 @@ impl Database {
         if self.place.log_bytes() > self.log_bytes_max {
             self.with_full_checkpoint(|| self.run_batch(begin, batch));
         } else {
+            self.has_copied_log.set(false);
             self.run_batch(begin, batch);
         }
         if batch.len() == 1 {
@@ -197,16 +201,27 @@ impl Database {
     ///
     /// The log starts over only if nobody writes during a checkpoint. With several busy processes that
     /// never happens by itself, so the log would grow and each commit would run a checkpoint. This one
-    /// waits for nobody, but right after a commit the write lock is usually free.
+    /// waits for no lock, so it shares an exclusive turn with `write`. Otherwise a waiting writer could
+    /// take the lock between the two, every time.
     fn with_full_checkpoint(&self, write: impl FnOnce()) {
         let file = self.connection.file();
-        // A long reader may have left much to copy, for which other writers need not wait.
-        let prepared = file
-            .pragma_update(None, "wal_checkpoint", "PASSIVE")
-            .and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
-        write();
-        let moved =
-            self.turns.without_waiting(|| file.pragma_update(None, "wal_checkpoint", "FULL"));
+        let copy = |mode| {
+            self.copy_log(mode).map(|(logged, moved)| {
+                if logged >= 0 {
+                    self.has_copied_log.set(moved == logged);
+                }
+            })
+        };
+        // A long reader may have left much to copy, for which other writers need not wait. Otherwise, this
+        // checkpoint would only lock out the full one of another process.
+        let copied = if self.has_copied_log.get() { Ok(()) } else { copy("PASSIVE") };
+        let prepared = copied.and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
+        let both = || {
+            write();
+            self.turns.without_waiting(|| copy("FULL"))
+        };
+        // A reader may keep the log from starting over for hours, and ordinary turns are fairer.
+        let moved = if self.has_copied_log.get() { self.turns.exclusively(both) } else { both() };
         let enabled = file.pragma_update(None, "wal_autocheckpoint", LOG_PAGES_MAX);
         if let Err(error) = prepared.and(moved).and(enabled) {
             tracing::debug!(%error, "WAL checkpoint failed; will retry");
@@ -231,19 +246,22 @@ impl Database {
     /// Moves the log to the database, and empties a log file that is much larger than its content.
     /// Neither step waits for other connections.
     fn checkpoint(&self) -> rusqlite::Result<()> {
-        let (logged, moved): (i64, i64) =
-            self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
-                Ok((row.get(1)?, row.get(2)?))
-            })?;
+        let (logged, moved) = self.copy_log("PASSIVE")?;
         let page_bytes: i64 =
             self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
         // A busy log is left alone, because overwriting a file is cheaper than growing it.
         let is_light = (0..=number(LOG_BYTES_IDLE)).contains(&(logged * page_bytes));
         if is_light && logged == moved && self.place.log_bytes() > LOG_BYTES_IDLE {
-            let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
-            self.turns.without_waiting(|| self.connection.query_row(sql, [], |_| Ok(())))?;
+            self.turns.without_waiting(|| self.copy_log("TRUNCATE"))?;
         }
         Ok(())
+    }
+
+    /// Runs a checkpoint, and returns the number of pages in the log and how many of them are now in the
+    /// database. Both are -1 if another connection is running a checkpoint.
+    fn copy_log(&self, mode: &str) -> rusqlite::Result<(i64, i64)> {
+        let sql = format!("PRAGMA wal_checkpoint({mode})");
+        self.connection.file().query_row(&sql, [], |row| Ok((row.get(1)?, row.get(2)?)))
     }
 
     /// Does what `batch` asks of one unchanging state of the database.

@@ -7,12 +7,12 @@
 //!
 //! A process that has waited for 10 ms therefore raises a flag, and other processes hold back while
 //! the flag is up. This costs at most a tenth of the throughput, whereas a strict queue would cost
-//! about a quarter.
+//! about a quarter. A process also raises the flag to follow its commit with a full checkpoint.
 //!
 //! The flag is an `flock` on the WAL file. SQLite never locks that file, all processes share it
 //! while the database is open, and the kernel releases the lock when a process exits. The flag
 //! affects only the order of writers, so a process that waits too long for it proceeds anyway. A
-//! flag that is up while SQLite's lock is free belongs to a suspended process: it is waited for
+//! flag that stays up while SQLite's lock is free belongs to a suspended process: it is waited for
 //! once, then ignored until that process resumes or exits. In that case, and on filesystems without
 //! `flock`, only SQLite's own locking applies. On Windows, where locks block writes, the flag has a
 //! file of its own.
@@ -52,6 +52,8 @@ pub(super) struct Turns {
     /// Whether a flag was up for longer than that while SQLite's lock was free: the process that has it up is
     /// not asking, it was stopped. Until it is seen down.
     is_ignored: Cell<bool>,
+    /// Whether [`exclusively`](Self::exclusively) is running.
+    is_exclusive: Cell<bool>,
 }
 
 impl Turns {
@@ -66,7 +68,13 @@ impl Turns {
             Arc::new(Flag { file, asking: Mutex::default(), is_hasty: AtomicBool::new(false) });
         wait_in_short_pauses(connection, busy_wait)?;
         let courtesy = busy_wait / COURTESY_PART;
-        Ok(Self { flag, busy_wait, courtesy, is_ignored: Cell::new(false) })
+        Ok(Self {
+            flag,
+            busy_wait,
+            courtesy,
+            is_ignored: Cell::new(false),
+            is_exclusive: Cell::new(false),
+        })
     }
 
     /// Makes this the connection for which the thread waits when SQLite reports a lock.
@@ -77,14 +85,26 @@ impl Turns {
     /// Runs `begin`, which asks for SQLite's write lock, once nobody is overdue.
     pub(super) fn take<E>(&self, begin: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         self.resume();
+        // An exclusive turn may have a second transaction, after the first has failed.
+        self.flag.lower();
         let since = Instant::now();
-        let is_passed_over = !self.others_went_first(since);
         self.flag.ask(since);
-        let asking = Asking(&self.flag);
+        let _asking = (!self.is_exclusive.get()).then(|| Asking(&self.flag));
+        let is_passed_over = !self.others_went_first(since);
         let outcome = begin();
-        if is_passed_over && outcome.is_ok() && !asking.has_paused() {
+        if is_passed_over && outcome.is_ok() && !self.flag.has_paused() {
             self.is_ignored.set(true);
         }
+        outcome
+    }
+
+    /// Runs `work` so that [`take`](Self::take) raises the flag at once, and leaves it up until `work` ends.
+    /// Other processes then hold back after the commit too.
+    pub(super) fn exclusively<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _asking = Asking(&self.flag);
+        self.is_exclusive.set(true);
+        let outcome = work();
+        self.is_exclusive.set(false);
         outcome
     }
 
@@ -97,9 +117,11 @@ impl Turns {
         outcome
     }
 
-    /// Lets the overdue go first. Whether it ended with no flag up.
+    /// Lets the overdue go first. Returns `false` if another connection still has the flag up.
     fn others_went_first(&self, since: Instant) -> bool {
-        while self.flag.is_up_elsewhere() {
+        let must_wait =
+            if self.is_exclusive.get() { Flag::fails_to_rise } else { Flag::is_up_elsewhere };
+        while must_wait(&self.flag) {
             let waited = since.elapsed();
             if self.is_ignored.get() || waited >= self.courtesy {
                 return false;
@@ -145,6 +167,19 @@ impl Flag {
         matches!(locked, Err(TryLockError::WouldBlock))
     }
 
+    /// Tries to raise the flag, and returns whether another connection prevents that.
+    fn fails_to_rise(&self) -> bool {
+        self.asking().as_mut().is_some_and(|asked| {
+            let locked = self.file.try_lock();
+            asked.is_up = locked.is_ok();
+            matches!(locked, Err(TryLockError::WouldBlock))
+        })
+    }
+
+    fn has_paused(&self) -> bool {
+        self.asking().is_some_and(|asked| asked.has_paused)
+    }
+
     /// It may be raised from now on, until it is lowered.
     fn ask(&self, since: Instant) {
         *self.asking() = Some(Request { since, has_paused: false, is_up: false });
@@ -172,12 +207,6 @@ impl Flag {
 
 /// Lowers the flag when dropped.
 struct Asking<'a>(&'a Flag);
-
-impl Asking<'_> {
-    fn has_paused(&self) -> bool {
-        self.0.asking().is_some_and(|asked| asked.has_paused)
-    }
-}
 
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
@@ -338,7 +367,7 @@ mod tests {
             begin(&own);
             own
         });
-        while !flag.asking().is_some_and(|asked| asked.has_paused) {
+        while !flag.has_paused() {
             assert!(!waiting.is_finished());
             thread::yield_now();
         }
@@ -366,6 +395,34 @@ mod tests {
         });
         assert_eq!(failed, Err("no turn"));
         assert!(!other.1.flag.is_up_elsewhere());
+    }
+
+    #[test]
+    fn an_exclusive_turn_keeps_the_flag_up_after_a_commit() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("jobs.db");
+        let [own, other] = [(); 2].map(|()| opened(&path, LONG));
+        own.1.exclusively(|| {
+            for _ in 0..2 {
+                begin(&own);
+                commit(&own);
+                assert!(other.1.flag.is_up_elsewhere());
+            }
+        });
+        assert!(!other.1.flag.is_up_elsewhere() && !own.1.is_exclusive.get());
+    }
+
+    #[test]
+    fn an_exclusive_turn_proceeds_despite_the_flag_of_a_stopped_process() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("jobs.db");
+        let [own, stopped] = [(); 2].map(|()| opened(&path, Duration::from_millis(10)));
+        let _up = stopped.1.flag.raise();
+        own.1.exclusively(|| {
+            begin(&own);
+            commit(&own);
+        });
+        assert!(own.1.is_ignored.get() && own.1.flag.is_up_elsewhere());
     }
 
     /// What was waited for the flag counts.
