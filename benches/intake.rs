@@ -6,7 +6,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -17,8 +17,8 @@ use meshwork_test_support::program;
 use serde_json::{Map, json};
 
 const ROUNDS: usize = 7;
-const CONNECTIONS: usize = 32;
-const REQUESTS_PER_CONNECTION: usize = 500;
+const CLIENTS: usize = 32;
+const REQUESTS_PER_CLIENT: usize = 250;
 const IMPORTED_JOBS: usize = 50_000;
 const NOTE: &str = "Bitte an der Hintertür abgeben und zweimal läuten";
 
@@ -41,28 +41,25 @@ fn http(mut binary: Command, _: &Path) -> f64 {
     let (address, token) = page.split_once("/#token=").expect("a token");
     let began = Instant::now();
     std::thread::scope(|scope| {
-        for _ in 0..CONNECTIONS {
+        for _ in 0..CLIENTS {
             scope.spawn(|| post_jobs(address, token).expect("the node responds"));
         }
     });
-    (CONNECTIONS * REQUESTS_PER_CONNECTION) as f64 / began.elapsed().as_secs_f64()
+    (CLIENTS * REQUESTS_PER_CLIENT) as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Enqueues one job after another on one connection.
-fn post_jobs(address: &str, token: &str) -> anyhow::Result<()> {
-    let mut stream = BufReader::new(TcpStream::connect(address)?);
-    for body in (0..REQUESTS_PER_CONNECTION).map(job) {
+/// Enqueues one job after another. The node closes the connection after each response.
+fn post_jobs(address: &str, token: &str) -> std::io::Result<()> {
+    for body in (0..REQUESTS_PER_CLIENT).map(job) {
         let request = format!(
             "POST /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        stream.get_mut().write_all(request.as_bytes())?;
-        let mut head = String::new();
-        while stream.read_line(&mut head)? > "\r\n".len() {}
-        assert!(head.starts_with("HTTP/1.1 201"), "{head}");
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        stream.read_exact(&mut vec![0; length.expect("a length").parse()?])?;
+        let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
+        stream.write_all(request.as_bytes())?;
+        stream.read_to_string(&mut response)?;
+        assert!(response.starts_with("HTTP/1.1 201"), "{response}");
     }
     Ok(())
 }
@@ -102,19 +99,30 @@ fn run(workload: Workload, path: &Path) -> f64 {
     workload(binary(), folder.path())
 }
 
-fn main() {
-    let other = std::env::args().find_map(|it| it.strip_prefix("--against=").map(PathBuf::from));
+fn main() -> anyhow::Result<()> {
+    let mut binaries = vec![program::meshwork_path().to_owned()];
+    for argument in std::env::args().skip(1).filter(|it| it != "--bench" && it != "--json") {
+        let Some(path) = argument.strip_prefix("--against=") else {
+            anyhow::bail!("unknown argument `{argument}`; use --against=BINARY or --json");
+        };
+        binaries.push(path.into());
+    }
     let mut all = Map::new();
     for (name, workload) in WORKLOADS {
-        let mut figures = Figures::default();
-        for _ in 0..ROUNDS {
-            let ours = figures.add("jobs_per_s", run(workload, program::meshwork_path()));
-            if let Some(other) = &other {
-                let theirs = figures.add("other_jobs_per_s", run(workload, other));
-                figures.add("ratio", ours / theirs);
+        let (mut figures, mut rates) = (Figures::default(), vec![0.0; binaries.len()]);
+        for round in 0..ROUNDS {
+            // A run may slow the next one, so the order changes.
+            for nth in (0..binaries.len()).map(|nth| (nth + round) % binaries.len()) {
+                rates[nth] = run(workload, &binaries[nth]);
+            }
+            figures.add("jobs_per_s", rates[0]);
+            if let [ours, .., other] = rates[..] {
+                figures.add("other_jobs_per_s", other);
+                figures.add("ratio", ours / other);
             }
         }
         all.insert(name.to_owned(), figures.print(name));
     }
     report::print_json(&all);
+    Ok(())
 }
