@@ -5,8 +5,8 @@
 //! A [`WiringRecord`] lists a node's actors, each message route as an [`Edge`], and each access to
 //! shared state as a [`Share`].
 //!
-//! A [`StoreHandle`] is the argument of [`Store::shared`](crate::Store::shared). Its fields and methods
-//! belong to `meshwork-actors`, and can change in any release.
+//! A [`StoreHandle`] is the argument of [`Store::shared`](crate::Store::shared). Treat it as opaque:
+//! its contents belong to the internal crate `meshwork-actors`.
 //!
 //! # Examples
 //!
