@@ -4,6 +4,9 @@
 //! by default. `memory` takes several minutes, and `river` builds that library. `--quick` runs one round
 //! instead of three. The JSON has the figures of PostgreSQL at the top, and the others under `sqlite`.
 //!
+//! With `rates river`, jobs of River update a row under `SELECT .. FOR UPDATE`. That is the equivalent of an
+//! actor in a plain job queue.
+//!
 //! `--only=sqlite` and `--only=postgres` select a store. Use one with `memory`, because the second store would
 //! reuse the heap of the first.
 
