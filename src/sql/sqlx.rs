@@ -72,7 +72,7 @@ where
     J: Jobs,
 {
     crate::handler::effects::may_send().map_err(EnqueueError::Store)?;
-    // By name, so that this crate enables none of sqlx's drivers.
+    // Match the driver by name, so that this crate need not enable any of sqlx's drivers.
     match DB::NAME {
         "SQLite" => {
             let statement = SqliteStatement::new(jobs)?;

@@ -115,7 +115,7 @@ impl Cluster {
     }
 }
 
-/// Killed when it is dropped.
+/// A simulated pod, whose process is killed on drop.
 struct Pod<'a> {
     cluster: &'a Cluster,
     name: String,
@@ -231,7 +231,7 @@ impl<'a> Pod<'a> {
 impl Drop for Pod<'_> {
     fn drop(&mut self) {
         if let Some(process) = &mut self.process {
-            // It may have exited already.
+            // The process may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -256,7 +256,7 @@ async fn pods_form_a_mesh_and_answer_their_probes_and_scrapes() {
         eventually("the pod is ready", async || pod.passes("readinessProbe").await).await;
     }
 
-    // What an operator runs with `kubectl exec`.
+    // Run commands as an operator would with `kubectl exec`.
     let status = || output(&mut first.command(&["status"]));
     eventually("the pods are linked", async || status().contains(&second.name)).await;
     output(&mut first.command(&["reload"]));

@@ -26,7 +26,7 @@ impl Node {
         Self::with(network, n, &store, "")
     }
 
-    /// With the key of the mesh, and this file of settings.
+    /// Starts a node with the mesh key, and with `settings` as its configuration file.
     fn with(network: &Network, n: usize, store: &str, settings: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("node.toml"), settings).unwrap();
@@ -37,7 +37,7 @@ impl Node {
         node.args(["--config", "node.toml"]);
         node.args(["--seed", "10.77.0.2:7946", "--drain", "0s"]);
         node.args(["--db", store]);
-        // Those of tests are no settings of a node.
+        // Remove the test suite's `MESHWORK_*` variables, which are not node settings.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("MESHWORK_") {
                 node.env_remove(name);
@@ -53,7 +53,7 @@ impl Node {
         Self { _process: node, folder }
     }
 
-    /// What a command to this node prints, its errors included.
+    /// Runs a command against this node, and returns its stdout followed by its stderr.
     fn ask(&self, command: &str) -> String {
         let mut meshwork = Command::new(meshwork_path());
         let output =
@@ -88,11 +88,12 @@ fn machines_that_share_only_a_network_do_all_jobs_through_a_cut_link() {
             thread::sleep(Duration::from_millis(20));
         }
     };
-    // Both are at it.
+    // Wait until both nodes are running jobs.
     let ran = "SELECT count(*) > 20 FROM meshwork.job WHERE state = 'succeeded' AND owner = ";
     ["'n2'", "'n3'"].iter().for_each(|node| wait(&format!("{ran}{node}")));
     network.link(3, "down");
-    // What the one has that is cut off waits for it, or for its lease to end; the other does the rest.
+    // The partitioned node keeps its jobs until it reconnects or its lease expires. The other node
+    // runs the rest.
     wait("SELECT bool_and(owner = 'n3' OR state = 'succeeded') FROM meshwork.job");
     network.link(3, "up");
     wait("SELECT bool_and(state = 'succeeded') FROM meshwork.job");

@@ -28,7 +28,7 @@ async fn metrics_are_well_formed() {
 #[test]
 fn dashboard_queries_are_valid() {
     let panels = include_str!("../../deploy/grafana/meshwork.json");
-    // The queries of the panels, as rules: JSON is YAML.
+    // Check the panels' queries as recording rules. The rule file can be JSON, which is valid YAML.
     let panels: serde_json::Value =
         serde_json::from_str(&panels.replace("$__rate_interval", "1m")).unwrap();
     let queries = panels["panels"]
@@ -48,7 +48,8 @@ fn dashboard_queries_are_valid() {
     assert!(checked.status.success(), "{checked:?}");
 }
 
-/// Handles one small message on each of this many connections, which are all ready at once.
+/// A job that handles one small message on each of the given number of connections, all ready at
+/// once.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Proxy(usize);
 

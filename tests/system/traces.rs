@@ -1,5 +1,6 @@
-//! A request's trace, as a collector receives it by OTLP from three processes: an app, a node that steals from it, and a
-//! worker. The app and the worker are this program in other roles.
+//! Tests a request's trace as an OTLP collector receives it from three processes: an app, a node
+//! that steals from the app, and a worker. The app and the worker are child processes of this test
+//! program.
 
 use std::collections::{BTreeSet, HashMap};
 use std::process::Stdio;
@@ -22,7 +23,7 @@ use tracing_subscriber::prelude::*;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What `meshwork node` runs.
+/// The job type that `meshwork node` has a built-in handler for.
 #[derive(Serialize, Deserialize)]
 struct Digest {
     path: String,
@@ -63,7 +64,7 @@ async fn app(seed: &str) {
         .seed(seed)
         .passes(Passes::builder("passes").no_worker_after(LIMIT))
         .job_in_workers::<InWorker>(JobOptions::new())
-        // Its one slot stays taken, so the others are stolen.
+        // The first job occupies the only slot forever, so the other jobs are stolen.
         .job(async |_: Digest| std::future::pending().await)
         .slots(1);
     let mesh = mesh.start().await.unwrap();
@@ -92,7 +93,7 @@ fn decode(body: Bytes, spans: &mut Spans) {
     }
 }
 
-/// From the root of its trace to a span.
+/// Returns the path from the root of a span's trace to the span.
 fn path(spans: &Spans, (service, span): &(String, Span)) -> String {
     let has_failed = span.status.as_ref().is_some_and(|status| status.message.contains("missing"));
     let own = format!("{service}:{}{}", span.name, if has_failed { " failed" } else { "" });
@@ -106,7 +107,7 @@ async fn the_trace_of_a_request_shows_its_jobs_on_another_node_and_in_a_worker()
     role::play("app", |seed| actix::System::new().block_on(app(seed[0])));
     let (sender, mut bodies) = tokio::sync::mpsc::unbounded_channel();
     let collect = move |body: Bytes| {
-        // The test may have seen enough.
+        // The test may already have dropped the receiver.
         let _ = sender.send(body);
         HttpResponse::Ok()
     };

@@ -95,9 +95,11 @@ impl Admin<'_> {
 
     /// Deletes the state of an actor if it has the `expected` version, and then the jobs of its timers.
     ///
-    /// A timer is void as soon as no record names it. So if the second step fails, the jobs send nothing,
-    /// and a node deletes them when they are due. The message of a timer that has fired is the first of its
-    /// key, and is deleted too. If it has started, its turn finds no record and skips it.
+    /// A timer is void once the actor's record no longer lists it. So if deleting the timer jobs
+    /// fails, they send nothing, and a node deletes them when they are due.
+    ///
+    /// The message of a timer that has already fired is first in the actor's queue, and is deleted
+    /// too. If that message has started, its turn finds no record and skips it.
     pub async fn delete_actor(
         self,
         tenant: &Tenant,
@@ -125,7 +127,8 @@ impl Admin<'_> {
         Ok(self.store.call(ReadTurn::state(key)).await?.0)
     }
 
-    /// Replaces `old` by `new`. Returns the stored version, as an error if it is that of another write.
+    /// Replaces `old` with `new` by compare-and-set. Returns the new version, or `Err` with the
+    /// stored version if another write came first.
     pub(super) async fn swap_state(
         self,
         key: StateKey,
@@ -138,7 +141,8 @@ impl Admin<'_> {
         if let Committed::Done { .. } = self.store.call(commit).await? {
             return Ok(Ok(version));
         }
-        // A request that the store has repeated after a lost reply conflicts with itself.
+        // If the store retried the commit after a lost reply, the retry conflicts with our own
+        // write.
         let found = ActorVersion::of(&self.state(key).await?);
         Ok(if found == version { Ok(found) } else { Err(found) })
     }

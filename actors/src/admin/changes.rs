@@ -1,5 +1,5 @@
-//! Retries, cancels, deletes and runs jobs. Many jobs are changed in steps that leave the store time
-//! for other work.
+//! Retries, cancels, deletes and runs jobs. Bulk changes are split into batches, so that the store
+//! has time for other work.
 //!
 //! The only state of an action is its cursor, so each call can go to another node.
 
@@ -27,7 +27,7 @@ use crate::jobs::messages::CancelJobs;
 
 const CHANGING: &str = "it was being changed by another request; try again";
 
-/// Why an action has left a job alone.
+/// The reason why an action skipped a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
     /// The current state of the job.
@@ -41,7 +41,7 @@ pub struct Skipped {
 }
 
 impl Admin<'_> {
-    /// Applies `action` to `jobs` in one step, and returns those that it has changed.
+    /// Applies `action` to `jobs` in one batch, and returns the jobs that changed.
     pub async fn apply(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let changed = match (action, self.node) {
             (BulkAction::Retry, _) => self.requeue(jobs).await?,
@@ -105,12 +105,13 @@ impl Admin<'_> {
         self.store.call(RunNow { jobs, only_halted: false }).await
     }
 
-    /// Applies `action` to `jobs` in paced steps, and returns those that it has changed.
+    /// Applies `action` to `jobs` in batches with pauses between them, and returns the jobs that
+    /// changed.
     pub async fn apply_all(self, action: BulkAction, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         Self::in_steps(action, jobs, |jobs| self.apply(action, jobs)).await
     }
 
-    /// Like [`apply_all`](Self::apply_all), but `change` performs each step.
+    /// Like [`apply_all`](Self::apply_all), but calls `change` to apply each batch.
     pub async fn in_steps<F: Future<Output = StoreResult<Vec<JobId>>>>(
         action: BulkAction,
         jobs: Vec<JobId>,
@@ -131,9 +132,10 @@ impl Admin<'_> {
     /// Applies `action` to the jobs of `query` for about a second. Call it again with the returned
     /// cursor until there is none.
     ///
-    /// `change` performs one step, as [`apply`](Self::apply) does. Jobs that were accepted after the
-    /// first call, or after the count that `cursor` comes from, are left alone. A query for finished
-    /// jobs also spares those that have finished since.
+    /// `change` applies one batch, as [`apply`](Self::apply) does. The action has a cutoff: the
+    /// time of the first call, or of the count that produced `cursor`. Jobs accepted after the
+    /// cutoff are skipped. A query for finished jobs also skips jobs that finished after the
+    /// cutoff.
     pub async fn apply_to_query(
         self,
         action: BulkAction,
@@ -163,8 +165,8 @@ impl Admin<'_> {
         Ok(progress)
     }
 
-    /// Returns `jobs`, followed by the debounced jobs that they have replaced and that share their
-    /// cancellation or retry.
+    /// Returns `jobs`, followed by the debounced jobs that they replaced. A replaced job is
+    /// cancelled or retried together with its replacement.
     pub async fn with_bursts(self, mut jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
         let mut replaced = BTreeSet::new();
         for jobs in jobs.chunks(LIST_MAX) {
@@ -177,7 +179,7 @@ impl Admin<'_> {
         Ok(jobs)
     }
 
-    /// Returns why `action` has left each of `jobs` alone. Unknown jobs are omitted.
+    /// Returns why `action` skipped each of `jobs`. Unknown jobs are omitted.
     pub async fn explain(
         self,
         action: BulkAction,

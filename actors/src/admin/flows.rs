@@ -15,13 +15,13 @@ use crate::request::signal::{SendSignal, SignalError};
 use crate::store::census::count_halted;
 
 impl Admin<'_> {
-    /// Sends a signal, and returns the job that has it.
+    /// Sends a signal, and returns the id of the receiving job.
     pub async fn signal(self, signal: SendSignal) -> Result<JobId, SignalError> {
         self.post(signal.into_post()?).await
     }
 
-    /// Sends a signal to the holder of the unique key of `job`, and inserts `job` if there is none.
-    /// Returns the job that has the signal.
+    /// Sends a signal to the holder of `job`'s unique key, and inserts `job` if the key is free.
+    /// Returns the id of the receiving job.
     pub async fn signal_or_start(
         self,
         signal: SendSignal,
@@ -64,7 +64,8 @@ impl Admin<'_> {
         self.store.call(ReadFlow { job }).await
     }
 
-    /// Returns those of `jobs` that only a signal, a child or a timeout can advance, each with its wait.
+    /// Returns the subset of `jobs` that can resume only on a signal, a child's outcome or a
+    /// timeout, each with its [`Wait`].
     pub(super) async fn awaiting_events(
         self,
         jobs: Vec<JobId>,

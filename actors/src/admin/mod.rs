@@ -37,7 +37,7 @@ pub struct Admin<'a> {
     node: Option<&'a LocalNode>,
 }
 
-/// The parts of a node that spread an operator's change sooner than the store does.
+/// Handles to the local node, which propagates an operator's change faster than the store does.
 pub struct LocalNode {
     /// Cancels jobs, and notifies the nodes that run them and the callers that await them.
     pub cancel: Recipient<CancelJobs>,
@@ -46,7 +46,7 @@ pub struct LocalNode {
 }
 
 impl<'a> Admin<'a> {
-    /// Acts on `store`, and through `node` if this process has one.
+    /// Creates an `Admin` for `store`. Pass `node` if this process runs one.
     pub fn new(store: &'a StoreHandle, node: Option<&'a LocalNode>) -> Self {
         Self { store, node }
     }

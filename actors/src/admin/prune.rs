@@ -1,4 +1,4 @@
-//! Deletes finished jobs before their retention period is over, and departed nodes.
+//! Deletes departed nodes, and deletes finished jobs ahead of their retention period.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,19 +12,20 @@ use meshwork_protocol::store::{ForgetNodes, Prune, Shrink, StoreResult};
 
 use super::Admin;
 
-/// The pause between two steps of pruning, in which nodes can use the store.
+/// The pause between two pruning batches, which lets nodes use the store.
 const PRUNE_PAUSE: Duration = Duration::from_millis(5);
 
 /// The jobs that an operator wants to delete.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pruning<'a> {
-    /// Their final states.
+    /// The final states to select.
     pub states: &'a [JobState],
-    /// The least time since they finished.
+    /// The minimum time since a job finished.
     pub age: Duration,
-    /// Whether to include those that the retention rules keep forever.
+    /// Whether to include jobs that the retention rules keep forever.
     pub includes_kept: bool,
-    /// Whether to only count them. That count can include jobs that are still needed.
+    /// Whether to count the jobs without deleting them. The count can include jobs that are still
+    /// needed.
     pub is_dry_run: bool,
 }
 
@@ -40,8 +41,8 @@ pub struct Pruned {
 impl Admin<'_> {
     /// Deletes finished jobs, and frees their disk space.
     ///
-    /// The jobs are counted in `counts`, also if a later step fails. If `stop` completes, this returns
-    /// its output after the current step.
+    /// `counts` is updated after each batch, so it is valid even if a later batch fails. If `stop`
+    /// completes, pruning ends after the current batch and returns `stop`'s output.
     pub async fn prune<T>(
         self,
         pruning: Pruning<'_>,
@@ -65,7 +66,8 @@ impl Admin<'_> {
         Ok(None)
     }
 
-    /// Returns the completion time at which the next step begins, if one is needed.
+    /// Prunes one batch. Returns the completion time at which the next batch starts, or `None` if
+    /// this batch was the last.
     async fn prune_step(
         self,
         pruning: Pruning<'_>,
@@ -85,7 +87,7 @@ impl Admin<'_> {
             return Ok((removed >= max).then_some(from_ms));
         }
         let mut listed = self.store.call(ListEnded { state, age, from_ms, max }).await?;
-        // The store starts over if the cursor has passed the present.
+        // The store restarts the listing if the cursor is in the future.
         listed.retain(|job| job.finished_ms >= from_ms);
         let Some(until_ms) = listed.last().map(|job| job.finished_ms) else { return Ok(None) };
         let jobs: Vec<_> =

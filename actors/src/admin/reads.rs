@@ -26,7 +26,7 @@ use serde::Serialize;
 
 use super::Admin;
 
-/// One job, with what it waits for and its steps.
+/// A job with its wait reasons and its steps.
 #[derive(Debug, Serialize)]
 pub struct Inspection {
     /// The job.
@@ -41,12 +41,13 @@ pub struct Inspection {
     /// The steps that the job has stored, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepRecord>,
-    /// The first of the job's signals, children and compensations.
+    /// The first entries of the job's mailbox: signals, children and compensations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mailbox: Vec<MailRecord>,
     /// The last failed attempts, and the current or final one.
     pub started_attempts: Vec<AttemptRecord>,
-    /// The handlers of the children in `mailbox`, by which their outcomes in `steps` are redacted.
+    /// The handler names of the children in `mailbox`, used to redact the children's outcomes in
+    /// `steps`.
     #[serde(skip)]
     pub child_handlers: ChildHandlers,
 }
@@ -86,7 +87,7 @@ classify! { Listed:
     options => options(summary.handler.as_str()),
 }
 
-/// Returns whether a job is halted, and if so removes the due time that stands for that.
+/// Returns whether a job is halted, and if so clears the sentinel due time that encodes the halt.
 fn take_halt(job: &mut JobSummary) -> bool {
     let is_halted = job.is_halted();
     job.due_in.take_if(|_| is_halted).is_some()
@@ -98,7 +99,8 @@ impl Admin<'_> {
         self.store.call(Lookup { jobs }).await
     }
 
-    /// Reads a job's record. The id of a duplicate from the inbox gives the job that holds its key.
+    /// Reads a job's record. If `job` was deduplicated in the inbox, reads the job that holds its
+    /// unique key.
     pub async fn record(self, job: JobId) -> StoreResult<Option<JobRecord>> {
         self.store.call(ReadJob { job }).await
     }
@@ -114,7 +116,8 @@ impl Admin<'_> {
         after_max: usize,
     ) -> StoreResult<Option<(JobDetails, Vec<StepRecord>)>> {
         let Some(mut job) = self.record(job).await?.map(JobDetails::from) else { return Ok(None) };
-        // Most jobs have none, and PostgreSQL reads options on the connection of slow listings.
+        // Check for prerequisites first: most jobs have none, and on PostgreSQL `ReadOptions`
+        // shares a connection with slow listings.
         if !self.prerequisites(job.summary.id, after_max.min(1)).await?.is_empty() {
             let read = ReadOptions { jobs: vec![job.summary.id], after_max };
             job.options.after = self.store.call(read).await?.pop().and_then(|it| it.after);
@@ -165,7 +168,7 @@ impl Admin<'_> {
         self.store.call(ReadAttempts { job }).await
     }
 
-    /// Adds to one page of jobs their options and what they wait for.
+    /// Adds the options and wait reasons to one page of jobs.
     pub async fn annotate(self, jobs: Vec<Hit>) -> StoreResult<Vec<Listed>> {
         let ids = jobs.iter().map(|job| job.summary.id).collect();
         let options =
@@ -181,7 +184,7 @@ impl Admin<'_> {
         Ok(listed.collect())
     }
 
-    /// Reads the reasons that the store knows, followed by the obstacles that nodes report.
+    /// Reads each job's wait reasons: first those in the store, then those that nodes report.
     async fn waits(
         self,
         jobs: &[(&JobSummary, Option<&QueueName>)],
@@ -225,8 +228,8 @@ impl Admin<'_> {
         self.store.call(jobs).await
     }
 
-    /// Pairs each known id with its job. The id of a duplicate from the inbox stands for the holder of
-    /// its key.
+    /// Pairs each known id with its job. An id that was deduplicated in the inbox resolves to the
+    /// job that holds its unique key.
     pub async fn resolve(self, ids: &[JobId]) -> StoreResult<Vec<(JobId, FoundJob)>> {
         let mut pairs = Vec::new();
         for ids in ids.chunks(LIST_MAX) {
@@ -244,7 +247,7 @@ impl Admin<'_> {
         Ok(pairs)
     }
 
-    /// Lists one page of jobs by the released filter.
+    /// Lists one page of jobs, using the filter type of the released API.
     pub async fn list(self, page: ListJobs) -> StoreResult<JobPage> {
         self.store.call(page).await
     }

@@ -37,7 +37,8 @@ impl Admin<'_> {
         self.edit_policy(|policy| policy.remove(selector)).await
     }
 
-    /// Stores the periods in the settings of `node`, and returns the resulting policy.
+    /// Stores the retention periods that `node` is configured with, and returns the resulting
+    /// policy.
     pub async fn declare_retention(
         self,
         node: &NodeId,

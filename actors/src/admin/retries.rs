@@ -17,14 +17,14 @@ pub enum Retry {
     Jobs {
         /// The ids.
         jobs: Vec<JobId>,
-        /// Whether to include the jobs that were cancelled because of them.
+        /// Whether to include the dependants that were cancelled because of the selected jobs.
         with_dependants: bool,
     },
     /// Dead jobs.
     Dead {
         /// Further conditions.
         query: JobQuery,
-        /// Whether to include the jobs that were cancelled because of them.
+        /// Whether to include the dependants that were cancelled because of the selected jobs.
         with_dependants: bool,
     },
     /// The halted flows of a query.
@@ -40,13 +40,15 @@ pub enum Retry {
 pub struct Retried {
     /// The jobs that were requeued.
     pub queued: Vec<JobId>,
-    /// The other jobs, each with the reason unless it is not in the store.
+    /// The skipped jobs, each with the reason, or with `None` if the job is not in the store.
     pub left: Vec<(JobId, Option<Skipped>)>,
 }
 
 impl Admin<'_> {
-    /// Requeues jobs, no dependant before its prerequisite. They are added to `done`, also if a later
-    /// step fails. `change` performs one step, as [`apply`](Self::apply) does.
+    /// Requeues jobs, prerequisites before their dependants.
+    ///
+    /// `change` applies one batch, as [`apply`](Self::apply) does. `done` is updated after each
+    /// batch, so it is valid even if a later batch fails.
     pub async fn retry(
         self,
         jobs: Retry,
@@ -84,7 +86,8 @@ impl Admin<'_> {
         Ok(found.into_values().take(max).collect())
     }
 
-    /// Returns the jobs to requeue, in batches such that no job precedes the batch of its prerequisite.
+    /// Returns the jobs to requeue, in batches. A prerequisite is never in a later batch than its
+    /// dependants.
     pub async fn batches(self, jobs: Retry) -> StoreResult<Vec<Vec<JobId>>> {
         let with_roots = |batches: Vec<Vec<JobId>>, with_dependants| {
             (if with_dependants { batches.concat() } else { Vec::new() }, batches)
@@ -102,7 +105,8 @@ impl Admin<'_> {
             Retry::DependantsOf(job) => (vec![job], Vec::new()),
         };
         let mut dependants = self.cancelled_because_of(&roots, usize::MAX).await?;
-        // A named job may depend on one of the dependants, and then has to follow it.
+        // A selected job may itself depend on one of the dependants, and must then be requeued
+        // after that dependant.
         let found: HashSet<&JobId> = dependants.iter().collect();
         batches.iter_mut().for_each(|batch| batch.retain(|job| !found.contains(job)));
         if let Some(last) = batches.last_mut() {
@@ -112,8 +116,8 @@ impl Admin<'_> {
         Ok(batches)
     }
 
-    /// Lists the jobs in `state`, with the oldest page first. Of cancelled jobs, it lists only those that
-    /// a prerequisite cancelled.
+    /// Lists the jobs in `state`, oldest page first. Cancelled jobs are listed only if a failed
+    /// prerequisite caused the cancellation.
     async fn failed(self, mut query: JobQuery, state: JobState) -> StoreResult<Vec<Vec<JobId>>> {
         query.states = vec![state];
         let (mut pages, mut batches) = (self.pages(query), Vec::new());

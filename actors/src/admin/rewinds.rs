@@ -40,7 +40,7 @@ pub enum RewindError {
     Refused {
         /// The flow.
         job: JobId,
-        /// The reason and the remedy, for people.
+        /// The human-readable reason and remedy.
         reason: String,
     },
     /// The store failed, and may have rewound the flow. Check the flow's run before you try again.
@@ -54,7 +54,8 @@ impl Admin<'_> {
         self.rewind_found(self.find_flow(job).await?.id, step).await
     }
 
-    /// The id of a duplicate from the inbox stands for the holder of its key.
+    /// Looks up a flow. An id that was deduplicated in the inbox resolves to the job that holds its
+    /// unique key.
     async fn find_flow(self, job: JobId) -> Result<FoundJob, RewindError> {
         self.describe(Describe::Jobs(vec![job])).await?.pop().ok_or(RewindError::NoSuchJob(job))
     }
@@ -79,7 +80,8 @@ impl Admin<'_> {
 
     /// Rewinds each of `jobs` once, oldest first, and passes its result to `each`. Stops if the store fails.
     ///
-    /// If the jobs `were_listed` as dead, cancelled or halted, those that have resumed since are refused.
+    /// Set `were_listed` if `jobs` came from a listing of dead, cancelled or halted flows. Flows
+    /// that have resumed since the listing are then refused.
     pub async fn rewind_all(
         self,
         mut jobs: Vec<JobId>,

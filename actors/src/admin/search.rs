@@ -12,7 +12,8 @@ use meshwork_protocol::store::{
 
 use super::Admin;
 
-/// Bounds the search for one of the [`Pages`], so that a caller can give up between two.
+/// The maximum number of scans for one page of [`Pages`], so that the caller regularly gets a
+/// chance to stop.
 const SCANS_PER_PAGE: usize = 50;
 
 impl<'a> Admin<'a> {
@@ -25,7 +26,7 @@ impl<'a> Admin<'a> {
     ) -> StoreResult<SearchPage> {
         let (began, max) = (Instant::now(), max.clamp(1, LIST_MAX));
         let (mut walk, mut hits) = (Walk::new(query.clone(), cursor), Vec::new());
-        // One more job shows whether there is another page.
+        // Fetch one extra job to detect whether there is another page.
         while let Some(scan) = walk.scan(max + 1 - hits.len()) {
             let scanned = self.scan(&walk, Scan { has_previews: true, ..scan }).await?;
             hits.extend(scanned.hits);
@@ -47,7 +48,7 @@ impl<'a> Admin<'a> {
         Ok(page)
     }
 
-    /// Adds their options to `jobs`, and omits those that have been deleted since they were found.
+    /// Fills in the options of `jobs`, and omits jobs that were deleted after they were found.
     pub(super) async fn with_options(self, mut jobs: Vec<FoundJob>) -> StoreResult<Vec<FoundJob>> {
         let ids = jobs.iter().map(|job| job.id).collect();
         let read = ReadOptions { jobs: ids, after_max: LISTED_PREREQUISITES_MAX };
@@ -70,7 +71,7 @@ impl<'a> Admin<'a> {
         Ok(JobCount { count, next, start })
     }
 
-    /// Groups the newest dead jobs that match `query`, whose statuses are ignored.
+    /// Groups the newest dead jobs that match `query`. The query's status filter is ignored.
     pub async fn groups(self, query: &JobQuery) -> StoreResult<ErrorGroups> {
         let (mut query, mut grouper) = (query.clone(), Grouper::within(query.error.as_deref()));
         query.statuses = vec![JobStatus::Dead];
@@ -87,7 +88,7 @@ impl<'a> Admin<'a> {
         Pages { admin: self, walk: Walk::new(query, None) }
     }
 
-    /// Sends a scan of `walk`, and applies the conditions that stores do not know.
+    /// Runs one scan of `walk`, then applies the filters that stores do not implement.
     pub(super) async fn scan(self, walk: &Walk, mut scan: Scan) -> StoreResult<Scanned> {
         if let Some(during) = &scan.query.during
             && scan.from == Place::start(Source::Accepted)
@@ -103,7 +104,8 @@ impl<'a> Admin<'a> {
         Ok(scanned)
     }
 
-    /// Bisects the order of acceptance for the position from which all jobs are too new for `during`.
+    /// Binary-searches for the sequence number from which all jobs were accepted too late for
+    /// `during`.
     async fn seq_after(self, during: &During, model: &Scan) -> StoreResult<i64> {
         let (mut low, mut high) = (0, self.store.call(ReadHorizon).await?.seq.saturating_add(1));
         while low < high {
@@ -120,7 +122,8 @@ impl<'a> Admin<'a> {
         Ok(high)
     }
 
-    /// Returns `cursor`, or else one that covers the jobs that the store has now.
+    /// Returns `cursor` if given, or else a new cursor over the jobs that are currently in the
+    /// store.
     pub(super) async fn or_start(self, cursor: Option<SearchCursor>) -> StoreResult<SearchCursor> {
         match cursor {
             Some(cursor) => Ok(cursor),
@@ -154,7 +157,7 @@ pub struct Pages<'a> {
 }
 
 impl Pages<'_> {
-    /// Returns the next page, of at most `max` jobs. A short or empty one may be followed by others.
+    /// Returns the next page, of at most `max` jobs. A short or empty page need not be the last.
     pub async fn next(&mut self, max: usize) -> StoreResult<Option<Vec<Hit>>> {
         let (mut jobs, mut scans) = (Vec::new(), 0);
         while jobs.len() < max

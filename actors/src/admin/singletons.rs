@@ -27,7 +27,8 @@ impl Admin<'_> {
             let before = Holder::decode(&old)?;
             let mut holder = before.clone();
             holder.resume();
-            // Whoever ends a halt expects a start, and has to learn if none follows.
+            // Dismiss the absence only if the singleton was already absent. An operator who ends a
+            // halt expects a start, and must be alerted if none follows.
             if before.is_absent(&self.store.call(Leases).await?) {
                 holder.dismissed = holder.token;
             }

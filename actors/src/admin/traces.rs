@@ -30,7 +30,7 @@ pub struct Standing {
 classify! { Standing: public(parent, is_cancelled, retry_refusal), trace => nested() }
 
 impl Admin<'_> {
-    /// Reads the standing of a job that has been [inspected](Self::inspect).
+    /// Reads the trace, parent and retry status of a job that has been [inspected](Self::inspect).
     pub async fn standing(self, found: &Inspection) -> StoreResult<Standing> {
         let (summary, job) = (&found.job.summary, found.job.summary.id);
         let kin = self.store.call(ReadKin { job }).await?;
@@ -46,7 +46,8 @@ impl Admin<'_> {
         let mut trace = Trace::default();
         let culprit = Culprit::of(summary, &found.started_attempts);
         if culprit.is_some() || !found.steps.is_empty() || !found.mailbox.is_empty() {
-            // The steps come first, so that each has its times and its entries.
+            // Read the steps first, so that the later reads include the times and child entries of
+            // every step.
             let steps = self.flow(job).await?.steps;
             let times = self.store.call(ReadStepTimes { job }).await?;
             let ties = self.store.call(ReadTies { job }).await?;

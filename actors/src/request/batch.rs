@@ -36,7 +36,7 @@ pub struct Batch {
     jobs: Result<Vec<UntypedEnqueue>, EnqueueError>,
 }
 
-/// A batch that a handler of this node enqueues. It is accepted also while the node shuts down.
+/// A batch enqueued by a handler on this node. It is accepted even while the node shuts down.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Tickets, EnqueueError>")]
 pub struct BatchOfHandler(pub Batch);
@@ -125,7 +125,8 @@ impl Batch {
         self
     }
 
-    /// Passes on the trace and the metadata of the job whose handler enqueues these.
+    /// Makes the jobs inherit the trace context and metadata of `parent`, the job whose handler
+    /// enqueues the batch.
     #[doc(hidden)]
     #[must_use]
     pub fn descend_from(mut self, parent: &meshwork_protocol::job::Terms) -> Self {
@@ -139,7 +140,7 @@ impl Batch {
         self.jobs.as_deref().unwrap_or_default()
     }
 
-    /// The jobs, or what is wrong with the first that cannot be accepted.
+    /// Returns the jobs, or the error of the first invalid job.
     pub(crate) fn into_jobs(self) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
         self.jobs
     }

@@ -9,14 +9,14 @@ use super::batch::Batch;
 use super::enqueue::{EnqueueError, UntypedEnqueue};
 use super::json::check_batch;
 
-/// Returns the requests of a batch that is within the limits on its size.
+/// Checks the size limits of a batch, and returns its requests.
 pub(crate) fn checked_requests(batch: Batch) -> Result<Vec<UntypedEnqueue>, EnqueueError> {
     let requests = batch.into_jobs()?;
     check_batch(&requests)?;
     Ok(requests)
 }
 
-/// Returns the job if it passes the checks that a node makes when it accepts one.
+/// Validates a job with the checks that a node applies on enqueue.
 pub(crate) fn checked_job(job: JobSpec) -> Result<JobSpec, EnqueueError> {
     check_job(job).map_err(|refusal| EnqueueError::refused(refusal, Duration::ZERO))
 }

@@ -89,9 +89,9 @@ pub trait Job: Serialize + DeserializeOwned + 'static {
 ///
 /// # Ordering
 ///
-/// On each node, jobs with a higher priority start first, and tenants take turns. Otherwise jobs
-/// start in FIFO order. Jobs that arrive together, as in a batch, start in the order in which they
-/// were created.
+/// On each node, jobs with a higher priority start first, and tenants are served in rotation.
+/// Otherwise jobs start in FIFO order. Jobs that arrive together, as in a batch, start in the order
+/// in which they were created.
 ///
 /// This order is not strict. Jobs run concurrently when there are several slots or nodes, and a
 /// stolen or retried job goes to the back of a queue. A node with room in its local queue puts a
@@ -165,9 +165,11 @@ pub struct UntypedEnqueue {
     pub pinned: bool,
     /// The job's other options, such as its queue, unique key, expiry and prerequisites.
     pub terms: Terms,
-    /// Whether the job is meant for the default queue if `terms` has no other.
+    /// Whether the queue was chosen explicitly, so that no queue in `terms` means the default
+    /// queue.
     ///
-    /// Otherwise such a job gets the queue of its handler when it is enqueued without a node.
+    /// If `false`, a job that has no queue in `terms` and is enqueued without a node gets its
+    /// handler's queue.
     pub names_queue: bool,
     /// The limit key, 1 to 256 bytes. See [`Enqueue::limit`].
     pub limit: Option<Arc<str>>,
@@ -496,7 +498,7 @@ impl<J: Job> Enqueue<J> {
         Self { names_id: true, ..self }.set(|request| request.id = id)
     }
 
-    /// Gives the job a new id and this tenant, unless its caller has chosen them.
+    /// Gives the job a new id and sets its tenant. An id or tenant that was set explicitly is kept.
     #[doc(hidden)]
     #[must_use]
     pub fn sent_by(self, tenant: &Tenant) -> Self {
@@ -504,7 +506,7 @@ impl<J: Job> Enqueue<J> {
         if job.names_tenant { job } else { job.set(|request| request.tenant = tenant.clone()) }
     }
 
-    /// Gives the job an id, and a tenant unless it has another than the default one.
+    /// Sets the job's id, and replaces the default tenant with `tenant`.
     #[doc(hidden)]
     #[must_use]
     pub fn into_child(self, id: JobId, tenant: &Tenant) -> Self {
@@ -531,7 +533,8 @@ impl<J: Job> Enqueue<J> {
         })
     }
 
-    /// Passes on the trace and the metadata of the job whose handler enqueues this one.
+    /// Makes the job inherit the trace context and metadata of `parent`, the job whose handler
+    /// enqueues it.
     #[doc(hidden)]
     #[must_use]
     pub fn descend_from(self, parent: &job::Terms) -> Self {
@@ -610,7 +613,7 @@ pub(super) fn after(delay: Duration) -> Due {
     Due::After { ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX) }
 }
 
-/// As every store keeps it.
+/// Rounds down to milliseconds, the precision of every store.
 fn to_the_millisecond(duration: Duration) -> Duration {
     Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
@@ -631,7 +634,8 @@ impl<J: Job> Message for Enqueue<J> {
     type Result = Result<Ticket<J>, EnqueueError>;
 }
 
-/// A job that a handler of this node enqueues: accepted also while the node shuts down, for others to run.
+/// A job enqueued by a handler on this node. It is accepted even while the node shuts down, so that
+/// other nodes can run it.
 pub struct OfHandler<J: Job>(pub Enqueue<J>);
 
 impl<J: Job> Message for OfHandler<J> {
@@ -722,7 +726,7 @@ impl UntypedEnqueue {
         job
     }
 
-    /// Returns the options that the request leaves to its handler.
+    /// Returns which options the job inherits from its handler.
     #[doc(hidden)]
     pub fn inherits(&self) -> Inherits {
         Inherits {
@@ -792,12 +796,12 @@ pub struct Accepted {
     pub id: JobId,
     /// Whether the job already existed, in which case nothing new was stored.
     pub duplicate: bool,
-    /// The id of the request, by which a batch knows its place.
+    /// The id of the request, used to check that a position belongs to this batch.
     pub(crate) requested: JobId,
 }
 
 impl Accepted {
-    /// The job that a store has after the insert of `requested`.
+    /// Converts the outcome of inserting the job `requested`.
     pub(crate) fn of(requested: JobId, inserted: Inserted) -> Self {
         let (id, duplicate) = match inserted {
             Inserted::Duplicate => (requested, true),

@@ -145,7 +145,7 @@ impl EnqueueError {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Busy { .. } | Self::TenantBusy { .. } | Self::Overloaded { .. } => true,
-            // A node that lost its lease registers again, and goes on.
+            // A node that lost its lease registers again and keeps running.
             Self::Store(StoreError::LeaseLost(_)) => true,
             Self::Store(error) => error.is_retryable(),
             _ => false,
@@ -168,7 +168,8 @@ impl EnqueueError {
         }
     }
 
-    /// A refusal as its caller reads it. `retry_after` is how long the store takes now to answer.
+    /// Converts a refusal into the public error. `retry_after` is the store's current response
+    /// time.
     pub(crate) fn refused(refusal: Refusal, retry_after: Duration) -> Self {
         match refusal {
             Refusal::BatchTooLarge(n) => Self::BatchTooLarge(n),

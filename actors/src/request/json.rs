@@ -1,7 +1,8 @@
 //! The JSON form of a job, which `meshwork enqueue --from`, the HTTP API and the SQLite inbox read.
 //!
-//! Its fields come from the [table of options](meshwork_protocol::options). The SQL function
-//! `meshwork.enqueue_json` is a second reader, and the tests hold both to one table of cases.
+//! The fields come from the [table of options](meshwork_protocol::options). The SQL function
+//! `meshwork.enqueue_json` parses the same format, and both parsers are tested against the same
+//! cases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ impl From<EnqueueError> for JsonError {
 }
 
 impl From<serde_json::Error> for JsonError {
-    /// Names the position within the job's own text, because only the caller knows where that is.
+    /// Reports the error's position relative to the job's text. Only the caller knows where that
+    /// text is in the whole input.
     fn from(e: serde_json::Error) -> Self {
         let text = e.to_string();
         let place = format!(" at line {} column {}", e.line(), e.column());
@@ -36,7 +38,7 @@ impl From<serde_json::Error> for JsonError {
         let kind = if e.is_data() { "" } else { "invalid JSON: " };
         Self(match e.line() {
             1 => format!("{kind}{what}, at column {}", e.column()),
-            // The end of the line was read too.
+            // The parser has read past the trailing newline, so omit the position.
             _ if e.is_eof() || e.column() == 0 => format!("{kind}{what}"),
             line => format!("{kind}{what}, in line {line} of the object"),
         })
@@ -65,8 +67,8 @@ fn with_field(error: serde_json::Error, text: &[u8]) -> JsonError {
     })
 }
 
-/// A job as its JSON object gives it. An option that the object does not name is `None`, so that the
-/// caller can supply a default.
+/// A job parsed from a JSON object. An omitted option is `None`, so that the caller can supply a
+/// default.
 #[derive(Clone, Debug, Default)]
 pub struct JobJson {
     /// The name of the handler.
@@ -84,7 +86,7 @@ impl JobJson {
     ///
     /// Returns an error if `text` is not a JSON object, or a field is unknown or malformed.
     pub fn parse(text: &[u8]) -> Result<Self, JsonError> {
-        // serde would read an array as the fields in their order.
+        // Reject arrays, which serde would accept as positional fields.
         if text.trim_ascii_start().starts_with(b"[") {
             return Err(JsonError("invalid type: array, expected an object".into()));
         }
@@ -157,7 +159,8 @@ fn key(what: &'static str, key: Option<&str>) -> Result<Option<Arc<str>>, JsonEr
     refuse_nul(what, key).map(|()| checked)
 }
 
-/// SQLite could store a NUL, but a text must give the same jobs in both databases.
+/// Rejects NUL characters. SQLite could store them, but the same JSON must produce the same jobs on
+/// PostgreSQL.
 fn refuse_nul(field: &str, text: Option<&str>) -> Result<(), JsonError> {
     if text.is_some_and(|text| text.contains('\0')) {
         return Err(JsonError(format!("{field}: the key contains a NUL character; remove it")));
@@ -169,7 +172,7 @@ fn refuse_nul(field: &str, text: Option<&str>) -> Result<(), JsonError> {
 ///
 /// # Errors
 ///
-/// Returns the first reason why the jobs cannot be stored, with the number of its item in an array.
+/// Returns the first validation error. For an array, the error includes the item's number.
 pub fn read_jobs(text: &[u8]) -> Result<Vec<UntypedEnqueue>, JsonError> {
     let read = |text| JobJson::parse(text)?.into_request();
     let jobs = if text.trim_ascii_start().starts_with(b"[") {
@@ -195,10 +198,10 @@ pub fn read_jobs(text: &[u8]) -> Result<Vec<UntypedEnqueue>, JsonError> {
 /// Returns an error if the request's arguments are not JSON, or its debounce options are invalid.
 pub fn write_job(request: &UntypedEnqueue) -> Result<String, EnqueueError> {
     request.checked_debounce()?;
-    // The JSON form has no origin and no time of acceptance, so any will do.
+    // The JSON form omits the origin and the time of acceptance, so use placeholders.
     let origin = NodeId::new("json").expect("visible text");
     let mut options = EnqueueOptions::from(&request.clone().into_job(&origin, 0, &BTreeMap::new()));
-    // The reader of the text supplies the handler's defaults.
+    // Omit inherited options. The handler's defaults are applied when the JSON is enqueued.
     options.max_attempts = request.max_attempts;
     options.queue.take_if(|_| request.inherits().queue);
     write(&request.handler, &request.arguments, &options)

@@ -70,13 +70,13 @@ pub enum SignalError {
     /// The store failed, and may have kept the signal. It is safe to send the same request again.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The node does not accept the job to start, for the reason that an enqueue would give.
+    /// The node rejected the job that the signal would start. Contains the enqueue error.
     #[error("the signal was not sent, because its job cannot be started: {0}")]
     Rejected(EnqueueError),
 }
 
 impl SignalError {
-    /// Returns the job that has the signal, or the store's reason for refusing it.
+    /// Returns the id of the receiving job, or the reason why the store refused the signal.
     #[doc(hidden)]
     pub fn check(posted: Posted, to: &Receiver) -> Result<JobId, Self> {
         match posted {
@@ -158,7 +158,7 @@ impl SendSignal {
         Self { has_own_tenant: true, ..self }
     }
 
-    /// Sets the tenant, unless the caller has.
+    /// Sets the tenant, unless one was set explicitly.
     #[doc(hidden)]
     pub fn or_tenant(self, tenant: &Tenant) -> Self {
         if self.has_own_tenant { self } else { self.tenant(tenant.as_str()) }
@@ -167,15 +167,16 @@ impl SendSignal {
     /// Sets the id of the signal, such as the id of a webhook's event: 1 to 256 bytes without control
     /// characters.
     ///
-    /// Of the signals with the same job, name and id, only the first is delivered. Sending the others
-    /// succeeds, by the job's id even after the job has finished.
+    /// If several signals have the same job, name and id, only the first is delivered. Sending a
+    /// duplicate still succeeds. If the duplicate is addressed by job id, it succeeds even after
+    /// the job has finished.
     #[doc(alias = "idempotency_key")]
     pub fn id(self, id: impl AsRef<str>) -> Self {
         let request = self.request.map(|it| PostSignal { id: id.as_ref().into(), ..it });
         Self { request, has_own_id: true, ..self }
     }
 
-    /// Sets the id, unless the caller has.
+    /// Sets the id, unless one was set explicitly.
     #[doc(hidden)]
     pub fn or_id(self, id: &str) -> Self {
         if self.has_own_id { self } else { self.id(id) }

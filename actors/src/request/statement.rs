@@ -53,7 +53,8 @@ impl Jobs for Batch {
     }
 }
 
-/// Jobs in the JSON form, and the means to build their tickets.
+/// A statement's parameter: the jobs as JSON, with the ids and the function that build their
+/// tickets.
 struct Parameter<T> {
     json: String,
     ids: Vec<JobId>,

@@ -1,7 +1,7 @@
 //! A test harness for tests that fork, trace or kill processes. A process runs one test at a time, on its main thread.
 //!
-//! A process that a test starts is the test program again, in a role that its environment names. It exchanges lines
-//! with the test, and dies with it.
+//! A test's child process is the test program itself, running a role selected by an environment
+//! variable. The child exchanges lines of text with the test, and dies when the test does.
 #![allow(clippy::zombie_processes, reason = "they are awaited by their number, with their status")]
 
 use std::io::{BufRead, BufReader, Write};
@@ -18,14 +18,14 @@ use nix::unistd::Pid;
 use crate::role::ROLE;
 use crate::wait::LIMIT;
 
-/// A name and what is done under it.
+/// A test or role with its name.
 pub type Named<F> = (&'static str, F);
 
-/// What a process of a test does, with its arguments.
+/// The entry point of a child process, which takes the process's arguments.
 pub type Role = fn(&[&str]);
 
-/// The main function of a test program: plays the role that the environment names, or runs the tests
-/// whose names hold one of the arguments, and prints what the standard harness would.
+/// Runs the test program. If the environment selects a role, runs that role. Otherwise runs the
+/// tests whose names contain one of the arguments, with the same output as the standard harness.
 pub fn main(tests: &[Named<fn()>], roles: &[Named<Role>]) -> ExitCode {
     main_with_background(tests, roles, &[])
 }
@@ -56,7 +56,7 @@ pub fn main_with_background(
             "--skip" => skipped.extend(arguments.next()),
             "--exact" => is_exact = true,
             "--test-threads" | "--format" | "--color" => drop(arguments.next()),
-            // Another of the standard harness's, which changes nothing here.
+            // Ignore the other options of the standard harness.
             option if option.starts_with('-') => {}
             name => wanted.push(name.to_owned()),
         }
@@ -102,14 +102,14 @@ pub fn main_with_background(
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The test program in a role.
+/// Returns a command that runs the test program in `role`.
 pub fn command(role: &str, words: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("a program knows itself"));
     command.env(ROLE, [&[role], words].concat().join("\n"));
     command
 }
 
-/// Another process of the test. Killed when dropped.
+/// A child process of the test, which is killed on drop.
 #[derive(Debug)]
 pub struct Process {
     pid: Pid,
@@ -137,12 +137,12 @@ impl Process {
         Self { pid: Pid::from_raw(started.id() as i32), stdin, lines, is_over: false }
     }
 
-    /// Its number.
+    /// Returns the process id.
     pub fn pid(&self) -> Pid {
         self.pid
     }
 
-    /// The next line that it tells; `None` when it has closed its output.
+    /// Waits for the next line of output. Returns `None` once the process has closed its stdout.
     pub fn next_line(&self) -> Option<String> {
         match self.lines.recv_timeout(LIMIT) {
             Ok(line) => Some(line),
@@ -151,36 +151,36 @@ impl Process {
         }
     }
 
-    /// Awaits that it tells exactly this.
+    /// Asserts that the next line of output equals `line`.
     #[track_caller]
     pub fn expect(&self, line: &str) {
         assert_eq!(self.next_line().as_deref(), Some(line));
     }
 
-    /// The lines that it has told and that nobody has read.
+    /// Returns the unread lines of output, without waiting.
     pub fn lines(&self) -> impl Iterator<Item = String> + '_ {
         self.lines.try_iter()
     }
 
-    /// Tells it a line. One that has ended does not hear it.
+    /// Writes a line to the process's stdin. Does nothing if the process has exited.
     pub fn tell(&mut self, line: &str) {
         let _ = writeln!(self.stdin, "{line}");
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         if !self.is_over {
             kill(self.pid, signal).expect("it was started here and not awaited yet");
         }
     }
 
-    /// Kills it, and awaits its end.
+    /// Kills the process, and waits for it to exit.
     pub fn kill(&mut self) -> WaitStatus {
         self.signal(Signal::SIGKILL);
         self.wait()
     }
 
-    /// Whether it has ended by itself, and how.
+    /// Returns the exit status if the process has exited, without waiting.
     pub fn has_ended(&mut self) -> Option<WaitStatus> {
         let status = waitpid(self.pid, Some(WaitPidFlag::WNOHANG)).ok();
         let ended = status.filter(|status| *status != WaitStatus::StillAlive);
@@ -188,7 +188,7 @@ impl Process {
         ended
     }
 
-    /// Awaits its end.
+    /// Waits for the process to exit.
     pub fn wait(&mut self) -> WaitStatus {
         self.is_over = true;
         waitpid(self.pid, None).expect("it was started here and not awaited yet")
@@ -203,14 +203,14 @@ impl Drop for Process {
     }
 }
 
-/// In a role: tells the test a line.
+/// Sends a line from a child process to the test.
 pub fn tell(line: &str) {
-    // Without the lock of the standard output, which another thread may hold while this one forks.
-    // The reader may be gone; this process goes with it.
+    // Bypass the stdout lock, which another thread may have held during a fork. Ignore errors: if
+    // the test is gone, this process is about to be killed.
     let _ = nix::unistd::write(std::io::stdout(), format!("{line}\n").as_bytes());
 }
 
-/// In a role: awaits a line of the test; `None` when there will be none.
+/// Waits in a child process for a line from the test. Returns `None` at the end of input.
 pub fn told() -> Option<String> {
     let mut line = String::new();
     let bytes = std::io::stdin().read_line(&mut line).ok()?;

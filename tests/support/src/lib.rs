@@ -52,7 +52,7 @@ pub fn workspace() -> &'static Path {
 /// Reports that the calling test cannot run on this machine. The caller then returns.
 ///
 /// # Panics
-/// If the environment variable `CI` is set: there, every test must run.
+/// Panics if the environment variable `CI` is set, because every test must run in CI.
 #[track_caller]
 pub fn skip(reason: impl std::fmt::Display) {
     let caller = std::panic::Location::caller();
@@ -72,7 +72,8 @@ pub fn is_unlinked() -> bool {
     std::env::var_os("MESHWORK_UNLINKED").is_some()
 }
 
-/// Returns the seeds of a node whose test must also pass without links, and none if [`is_unlinked`].
+/// Returns `seeds`, or nothing if [`is_unlinked`]. Use this in tests that must also pass without
+/// links.
 pub fn unless_unlinked<T>(seeds: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     seeds.into_iter().filter(|_| !is_unlinked())
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::workspace;
 
-/// Starts the line that opens a generated part of a page.
+/// The prefix of the line that opens a generated part of a page.
 pub const GENERATED: &str = "<!-- generated: ";
 
 /// Asserts that the part `name` of `page` is `current`, or rewrites it if `MESHWORK_BLESS` is set.

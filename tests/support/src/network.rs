@@ -2,11 +2,12 @@
 
 use std::process::Command;
 
-/// Namespaces that are joined by a bridge, until this goes.
+/// Network namespaces joined by a bridge. They are deleted on drop.
 pub struct Network(Vec<String>);
 
 impl Network {
-    /// One for each name, at `10.77.0.1` and on; none where this user may not.
+    /// Creates one namespace per name, with addresses from `10.77.0.1` up. Returns `None` if the
+    /// user lacks permission.
     pub fn new(names: &[&str]) -> Option<Self> {
         let prefix = format!("mw{}{}", std::process::id(), names[0]);
         let hub = format!("{prefix}-hub");
@@ -38,7 +39,7 @@ impl Network {
         is_added
     }
 
-    /// The namespace of host number `n`.
+    /// Returns the namespace of host `n`.
     pub fn host(&self, n: usize) -> &str {
         &self.0[n]
     }
@@ -49,7 +50,7 @@ impl Network {
         ip(&["-n", &self.0[0], "link", "set", &port, "type", "bridge_slave", "isolated", "on"]);
     }
 
-    /// Cuts the link of a host, or heals it.
+    /// Sets the link of host `n` to `up` or `down`.
     pub fn link(&self, n: usize, state: &str) {
         ip(&["-n", &self.0[0], "link", "set", &format!("port{n}"), state]);
     }

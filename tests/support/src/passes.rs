@@ -11,12 +11,12 @@ use meshwork_protocol::passes::layout::Geometry;
 
 use crate::wait::LIMIT;
 
-/// The passes of a directory, made for few.
+/// Opens a pass directory sized for four clients.
 pub fn open(directory: &Path) -> Arc<PassHost> {
     open_for(directory, 4)
 }
 
-/// The passes of a directory, made for this number of clients with 64 slots each.
+/// Opens a pass directory sized for `clients` clients with 64 pass slots each.
 pub fn open_for(directory: &Path, clients: u32) -> Arc<PassHost> {
     let geometry = Geometry { clients, slots_per_client: 64, ..Geometry::default() };
     PassHost::open(directory, Some(geometry)).expect("a directory of our own")
@@ -28,7 +28,7 @@ pub fn join(host: &Arc<PassHost>, name: &str) -> PassClient {
     PassClient::join(host, options).expect("there is a row")
 }
 
-/// The next `count` completions of a client, in the order in which they came.
+/// Waits for a client's next `count` completions, and returns them in order of arrival.
 #[track_caller]
 pub fn collect(client: &PassClient, count: usize) -> Vec<Completion<'static>> {
     let begun = Instant::now();

@@ -16,7 +16,7 @@ pub fn reserved() -> SocketAddr {
     // Consecutive processes begin at different ports, because a server can outlive its test briefly.
     let first = std::process::id() as usize * 64 % PORTS.len();
     for port in PORTS.cycle().skip(first).take(PORTS.len()) {
-        // The lock of a port is a UDP socket in the next range.
+        // Lock the port by binding the corresponding UDP port in the range above `PORTS`.
         let Ok(lock) = UdpSocket::bind(address(port + PORTS.len() as u16)) else { continue };
         // The probe does not listen, so a copy of it in a forked child cannot block the server.
         let probe = TcpSocket::new_v4().unwrap();

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// The folder that cargo builds into, after it has brought the binary and the examples up to date.
+/// Cargo's output folder. The first access brings the binary and the examples up to date.
 ///
-/// Cargo does so by itself only when it builds all tests.
+/// Cargo builds them automatically only when it builds all tests.
 static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
     // ./tests/run has just built everything, possibly with settings that another build would replace.
     if std::env::var_os("MESHWORK_TEST_BUILT").is_none() {

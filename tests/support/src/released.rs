@@ -262,7 +262,7 @@ impl Store<'_> {
             }
             expected["due_in_ms"] = actual["due_in_ms"].clone();
         }
-        // So does the `wakes_in_ms` of a step, until the sleep is over.
+        // A step's `wakes_in_ms` also counts down, so ignore it.
         for step in expected.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten() {
             step.as_object_mut().expect("a step is an object").remove("wakes_in_ms");
         }
@@ -333,7 +333,8 @@ impl Store<'_> {
         assert_contains(&actual, &expected, id);
     }
 
-    /// Checks that exactly `jobs` ran, each after its prerequisites and its predecessors in a series.
+    /// Checks that exactly `jobs` ran, each after its prerequisites and after earlier jobs with its
+    /// serial key.
     fn assert_ran_once_in_order(&self, jobs: &[&Value]) {
         let ran = json_lines(&fs::read_to_string(self.sandbox.path("ran")).unwrap_or_default());
         assert_eq!(ran.len(), jobs.len(), "the handlers received {ran:?}");

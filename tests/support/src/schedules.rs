@@ -19,7 +19,7 @@ use crate::wait::eventually;
 const HOUR: Duration = Duration::from_secs(3_600);
 const HOUR_MS: u64 = 3_600_000;
 
-/// Names its schedule.
+/// A job whose argument is the name of its schedule.
 #[derive(Serialize, Deserialize)]
 struct Report(String);
 
@@ -51,7 +51,8 @@ async fn start(t: &Subject, id: &str, schedules: &[(&'static str, CatchUp)]) -> 
     node.job(report).poll_interval(Duration::from_millis(20)).start().await.unwrap()
 }
 
-/// Makes the nodes look at the clock, all at once. Resuming a running schedule has no other effect.
+/// Makes all nodes check the clock at once, by resuming a schedule that is not paused. That has no
+/// other effect.
 async fn wake(nodes: &[&Mesh], running: &str) {
     let woken = nodes.iter().map(|node| node.resume_schedule(running));
     assert!(futures_util::future::join_all(woken).await.iter().all(|it| *it == Ok(false)));

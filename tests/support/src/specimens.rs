@@ -1,4 +1,4 @@
-//! One message of every kind, for tests that damage them.
+//! Sample messages of every kind, for tests that corrupt them.
 
 use meshwork_protocol::handlers::HandlersDigest;
 use meshwork_protocol::id::{Generation, Incarnation, JobId, NodeId};
@@ -16,7 +16,7 @@ pub fn keyring(keys: &[u8]) -> Keyring {
     Keyring::new(keys.iter().copied().map(key)).unwrap()
 }
 
-/// Another key, for which headers have the same byte as for `of`.
+/// Returns a different key that has the same id byte in headers as `of`.
 pub fn lookalike(of: &Key) -> Key {
     let keys = (0..=u16::MAX).map(|n| {
         let mut bytes = [0xee; 32];
@@ -45,7 +45,7 @@ pub fn member(name: &str) -> Member {
     }
 }
 
-/// Every kind of datagram, the ping first.
+/// Returns one datagram body of every kind, starting with the ping.
 pub fn bodies(to: &NodeId) -> Vec<Body> {
     vec![
         Body::Ping { seq: 7, to: to.clone() },
@@ -81,7 +81,7 @@ pub fn gossip_frames(from: &str) -> Vec<GossipFrame> {
     ]
 }
 
-/// The request first.
+/// Returns one steal frame of every kind, starting with the request.
 pub fn steal_frames() -> Vec<StealFrame> {
     vec![
         StealFrame::Request { seq: 9, max: 16, load: Load { slots: 64, ..Load::default() } },
@@ -90,12 +90,12 @@ pub fn steal_frames() -> Vec<StealFrame> {
     ]
 }
 
-/// The ways in which [`damage`] changes bytes of this length.
+/// Returns the valid `way` arguments of [`damage`] for an input of `len` bytes.
 pub fn damages(len: usize) -> std::ops::Range<usize> {
     0..9 * len - 1
 }
 
-/// `bytes` with one bit flipped, or cut short.
+/// Returns `bytes` with one bit flipped or truncated, as selected by `way`.
 pub fn damage(bytes: &[u8], way: usize) -> Vec<u8> {
     let mut damaged = bytes.to_vec();
     match way.checked_sub(8 * bytes.len()) {
@@ -105,7 +105,7 @@ pub fn damage(bytes: &[u8], way: usize) -> Vec<u8> {
     damaged
 }
 
-/// `bytes` with each single bit flipped, and cut at each length.
+/// Returns every single-bit flip and every truncation of `bytes`.
 pub fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     damages(bytes.len()).map(|way| damage(bytes, way))
 }

@@ -15,7 +15,7 @@ use crate::wait::{LIMIT, until};
 
 /// The notification that feeds the watchdog.
 pub const FED: &str = "WATCHDOG=1\n";
-/// Sent by the test itself, behind everything that the node has sent so far.
+/// A sentinel that the test sends to mark the end of the node's notifications so far.
 const MARK: &str = "mark";
 
 /// A node under supervision, with the id `a`. Killed when it is dropped.

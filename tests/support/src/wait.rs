@@ -1,4 +1,4 @@
-//! Waits for conditions that no event announces.
+//! Polls for conditions that have no event to wait on.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Sleeps until `holds` returns true. Panics with `what` after [`LIMIT`], also if `holds` hangs.
+/// Polls until `holds` returns true. Panics with `what` after [`LIMIT`], even if `holds` hangs.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let held = tokio::time::timeout(LIMIT, async {
         for pause in pauses() {
@@ -40,7 +40,7 @@ pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     assert!(held.await == Ok(true), "not within {LIMIT:?}: {what}");
 }
 
-/// Yields to the other tasks of this thread until `holds` returns true, checking after every turn.
+/// Yields to the other tasks of this thread until `holds` returns true, checking after every yield.
 pub async fn yield_until(holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() {

@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::Process;
 
-/// Registers a closure, "hold", that says when it has begun, and runs until it is let go.
+/// Registers a blocking closure named `hold`. Returns a receiver that signals its start, and a
+/// sender that lets it finish.
 pub fn hold(registry: &PassRegistry) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
     let (sender, begun) = mpsc::channel();
     let (go, may_go) = mpsc::channel::<()>();
@@ -25,7 +26,7 @@ pub fn hold(registry: &PassRegistry) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
     (begun, go)
 }
 
-/// A process whose output is read; killed with the test, whatever happens.
+/// A child process with captured output, which is killed on drop.
 pub struct Program {
     child: Process,
     stdout: BufReader<ChildStdout>,
@@ -42,14 +43,14 @@ impl Program {
         self.child.id()
     }
 
-    /// The next line; panics at the end of the output.
+    /// Reads the next line. Panics at the end of the output.
     pub fn line(&mut self) -> String {
         let mut line = String::new();
         assert_ne!(self.stdout.read_line(&mut line).unwrap(), 0, "it says more");
         line.trim_end().into()
     }
 
-    /// Reads until each of these lines was said, in whatever order.
+    /// Reads until the process has printed all of `lines`, in any order.
     pub fn says(&mut self, lines: &[&str]) {
         let mut missing = lines.to_vec();
         while !missing.is_empty() {
@@ -62,7 +63,7 @@ impl Program {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Awaits its end: how it ended, and what else it said.
+    /// Waits for the process to exit, and returns its exit status and remaining output.
     pub fn ended(&mut self) -> (ExitStatus, String) {
         let mut rest = String::new();
         self.stdout.read_to_string(&mut rest).unwrap();

@@ -40,7 +40,7 @@ async fn login(request: HttpRequest) -> actix_web::Result<Option<User>> {
 async fn each_route_admits_exactly_the_roles_that_it_should() {
     let shop = Shop::start(None, |it| it.read_token(READ_TOKEN).unwrap().or_login(login)).await;
     let browser = shop.anonymous.with(SAME_ORIGIN);
-    // The refusals of a read and of a change.
+    // Each case has the expected error status for a read and for a change.
     for (who, api, refusals) in [
         ("nobody", browser.clone(), [Some(401), Some(401)]),
         ("a customer", browser.with("Cookie: account=eve"), [Some(403), Some(403)]),
@@ -69,7 +69,7 @@ async fn each_route_admits_exactly_the_roles_that_it_should() {
         (browser.with_token(READ_TOKEN), "viewer", None),
         (browser.with_token(TOKEN), "operator", None),
         (browser.with("Cookie: account=bob"), "viewer", Some("bob")),
-        // The application's own bearer token is not a wrong guess.
+        // The application's own bearer token must not be rejected as a wrong meshwork token.
         (browser.with("Cookie: account=ada").with_token("a-jwt"), "operator", Some("ada")),
     ] {
         let session = api.ok("GET /session").await;

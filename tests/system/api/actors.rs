@@ -34,7 +34,8 @@ impl Job for Add {
     type Output = f64;
 }
 
-/// Holds up the first turn of the actor `slow`, between two meetings with the test.
+/// Pauses the first turn of the actor `slow`. The turn waits here twice, so that the test can act
+/// in between.
 static MEETING: std::sync::LazyLock<Barrier> = std::sync::LazyLock::new(|| Barrier::new(2));
 
 impl Handles<Add> for Wallet {
@@ -61,7 +62,7 @@ struct Bank {
 }
 
 impl Bank {
-    /// Uses SQLite, or else a PostgreSQL database with this name.
+    /// Uses the named PostgreSQL database, or SQLite if `database` is `None`.
     async fn open(database: Option<&str>) -> Self {
         let place = Place::new();
         let db = match database {

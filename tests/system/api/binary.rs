@@ -190,7 +190,7 @@ async fn the_log_has_each_change_of_an_actor_but_not_its_state() {
 async fn stalled_requests_cannot_take_the_connections_of_probes() {
     let folder = tempfile::tempdir().unwrap();
     let (node, api) = start(folder.path(), NODE).await;
-    // Each waits for a body that never comes.
+    // Each request stalls, because its body is never sent.
     let streams = join_all((0..300).map(|_| api.open("POST /api/v1/jobs", 1))).await;
     let mut responses: FuturesUnordered<_> = streams.into_iter().map(Response::read).collect();
     for _ in 128..300 {

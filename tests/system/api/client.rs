@@ -1,4 +1,4 @@
-//! An HTTP client that holds every exchange against the contract.
+//! An HTTP client that validates every request and response against the OpenAPI contract.
 
 use std::net::SocketAddr;
 
@@ -11,13 +11,13 @@ use tokio::time::timeout;
 
 use super::contract::CONTRACT;
 
-/// The id of no job.
+/// An id that belongs to no job.
 pub(super) const NO_JOB: &str = "01890000-0000-7000-8000-000000000000";
 
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
-    /// In lower case.
+    /// The status line and headers, in lower case.
     pub(super) head: String,
     pub(super) body: Value,
 }
@@ -116,7 +116,7 @@ impl Api {
         self.ok(&format!("GET /jobs/{job}/outcome?wait_s=60")).await
     }
 
-    /// Returns the sorted ids of all jobs that match a filter, which it reads in pages of two.
+    /// Returns the sorted ids of all jobs that match `filter`, fetching two jobs per page.
     pub(super) async fn find(&self, filter: &str) -> Vec<String> {
         let (mut ids, mut cursor) = (Vec::new(), String::new());
         loop {
@@ -143,7 +143,8 @@ impl Api {
         }
     }
 
-    /// Repeats a count or a grouping until no stall of the machine has cut it short.
+    /// Repeats a count or grouping request until its result is complete. A busy machine can exhaust
+    /// the request's time budget.
     pub(super) async fn whole(&self, request: &str) -> Value {
         let mut body = Value::Null;
         eventually(&format!("{request} is not cut short"), async || {

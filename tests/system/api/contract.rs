@@ -12,10 +12,10 @@ pub(super) static CONTRACT: LazyLock<Contract> = LazyLock::new(Contract::read);
 const OTHER_STATUSES: [u16; 5] = [405, 408, 421, 429, 501];
 
 pub(super) struct Contract {
-    /// Such as `GET /jobs/{id}`.
+    /// The documented routes, such as `GET /jobs/{id}`.
     pub(super) routes: Vec<String>,
     schemas: Schemas,
-    /// By route and status, or by route and `request`.
+    /// The body schemas, keyed by route and by either the response status or the word `request`.
     bodies: HashMap<(String, String), SchemaIndex>,
 }
 

@@ -1,4 +1,5 @@
-//! Sends signals through each way in, and follows the job and its actor through each way out.
+//! Sends signals through every front end, and observes the job and its actor through every read
+//! interface.
 
 use std::time::Duration;
 

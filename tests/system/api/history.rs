@@ -1,4 +1,4 @@
-//! Attempts and their logs, the history, and the beginning of problems.
+//! Tests attempt records and their logs, the history, and the start times of problems.
 
 use std::time::Duration;
 

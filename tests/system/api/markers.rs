@@ -20,7 +20,7 @@ use super::shop::{Echo, Shop, echo};
 const MARK: &str = "zqxmark";
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The places of the markers that are not in [`FAULTS`].
+/// The locations of the markers that are not in [`FAULTS`].
 const PLACES: [&str; 17] = [
     "output",
     "arguments",
@@ -83,7 +83,7 @@ job!(Order(()) -> (), "order");
 job!(Strict(Card) -> (), "strict");
 job!(Deposit(Value) -> Value, "deposit");
 
-/// Does not decode from a [`secret`].
+/// A type that fails to deserialize from a [`secret`].
 #[derive(Serialize, Deserialize)]
 struct Card {
     card: u64,
@@ -275,7 +275,7 @@ fn routes(method: &'static str) -> impl Iterator<Item = String> {
     routes.map(|route| route.replacen(' ', " /api/v1", 1))
 }
 
-/// Returns each request that changes nothing, followed by its response.
+/// Sends every read-only request, and returns each with its response.
 async fn read_all(api: &Api, jobs: &[String], finished: &[String]) -> Vec<String> {
     let others = ["api/jobs", "api/jobs/{id}", "api/counts", "metrics", "healthz", "readyz"];
     let mut shown = Vec::new();
@@ -349,7 +349,8 @@ async fn check(store: Store) {
         }
         assert_eq!(matches(api).await, [""; 0], "policy {policy}");
     }
-    // Changes come last, because they destroy what was planted. A refusal may describe its job.
+    // Send mutating requests last, because they destroy the markers. Their error messages may
+    // describe a job.
     for route in ["PUT", "POST", "DELETE"].into_iter().flat_map(routes) {
         for request in requests(&route, &jobs) {
             let shown = shops[0].api.released(&request).await.body.to_string();

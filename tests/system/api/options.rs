@@ -1,4 +1,5 @@
-//! Sends jobs with every option of the table through each way in, and compares each way out.
+//! Enqueues jobs with every option through each front end, and checks that every read interface
+//! returns those options.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -17,8 +18,8 @@ use super::shop::{Echo, Shop};
 
 type Options = Map<String, Value>;
 
-/// Returns several jobs, because some options exclude each other. `name` is unique to a way in. Every
-/// value is spelled as meshwork writes it.
+/// Returns the options of three jobs, because some options exclude each other. `name` must be
+/// unique per front end. Every value is in meshwork's canonical format.
 fn examples(name: &str, prerequisite: JobId) -> [Options; 3] {
     let mut examples = [
         json!({
@@ -245,7 +246,8 @@ impl Site {
         }
     }
 
-    /// Finds the job of `expected` by its tenant, and asserts that each way out has these options.
+    /// Finds the job by the tenant in `expected`, and asserts that every read interface returns
+    /// these options.
     async fn compare(&self, way: Way, mut expected: Options) {
         let (mesh, api, tenant) = (&self.shop.mesh, &self.shop.api, text(&expected["tenant"]));
         let mut query = JobQuery::default();

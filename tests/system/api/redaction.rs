@@ -1,4 +1,4 @@
-//! No route reveals what is redacted.
+//! Tests that no route reveals redacted data.
 
 use meshwork::Store;
 use meshwork::web::{Access, JobPart};

@@ -1,5 +1,5 @@
-//! Finds, resumes and rewinds flows through every front end. No node has their handler, so they stay as
-//! an action leaves them.
+//! Finds, resumes and rewinds flows through every front end. No node has the flows' handler, so
+//! only these actions change them.
 
 use meshwork::Client;
 use meshwork::flows::RewindError;
@@ -73,7 +73,7 @@ async fn check(place: &Place, db: &str) {
     cli(0, &format!("jobs {}", id(2)), "state      halted");
     cli(0, &format!("jobs {}", id(2)), "run        1\n  version    2\n  arguments");
 
-    // No flag is ignored.
+    // Invalid flag combinations are rejected, not ignored.
     for flags in [
         "--halted ID",
         "--halted --dead",

@@ -44,7 +44,7 @@ async fn count(_: Count, _: JobContext) -> Result<(), JobError> {
     Ok(())
 }
 
-/// What the middleware makes of the cookie `account`.
+/// The account name that the middleware extracts from the cookie `account`.
 #[derive(Clone)]
 pub(super) struct Account(pub(super) String);
 

@@ -14,7 +14,7 @@ use super::shop::Shop;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Has one of each kind of step, and this many parts.
+/// A flow with one step of each kind, and the given number of [`Part`] children.
 #[derive(Serialize, Deserialize)]
 struct Order(u32);
 
@@ -51,7 +51,7 @@ async fn order(Order(parts): Order, cx: JobContext) -> Result<(), JobError> {
     cx.sleep("cool off", HOUR).await
 }
 
-/// Stops in the named way.
+/// A flow that fails in the way that its argument names.
 #[derive(Serialize, Deserialize)]
 struct Parcel(String);
 

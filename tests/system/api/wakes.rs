@@ -27,7 +27,7 @@ enum FrontEnd<'a> {
     Mesh(&'a Mesh),
     Http(&'a Shop),
     Client(&'a Client),
-    /// With the value of `--db`.
+    /// The command line, with the value of `--db`.
     Cli(&'a str),
 }
 
@@ -73,7 +73,8 @@ impl FrontEnd<'_> {
             if action == Action::Retry {
                 assert_eq!(worker.cancel(&ticket).await, Ok(true));
             }
-            // The quick polls that follow the previous announcement would hide a missing one.
+            // Wait out the fast polls after the previous announcement, which would hide a missing
+            // notification.
             tokio::time::sleep(2 * FAST_POLL_WINDOW).await;
             self.act(action, &ticket).await;
             eventually(&format!("the job runs after {action:?} by {name}"), async || {

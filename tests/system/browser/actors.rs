@@ -83,7 +83,8 @@ async fn an_unreadable_actor_is_found_and_repaired() {
     tab.shows("#actor-head h2", KEY).await;
     tab.shows("#actor-timers", "every 1 h").await;
 
-    // An edit cannot overwrite a change, even once the page behind the dialog shows it.
+    // An edit cannot overwrite a concurrent change, even if the page behind the dialog already
+    // shows that change.
     edit("0").await;
     mesh.call(deposit(10)).await.unwrap();
     tab.shows("#actor pre", "17").await;

@@ -100,7 +100,7 @@ async fn flows_that_a_bad_deployment_has_halted_are_found_and_resumed() {
     tab.lists(3).await;
     tab.press("#all-retry").await;
     tab.confirm_bulk("Resume 3 jobs?", "3 jobs resumed").await;
-    // The payments and three orders. A compensation would be one more.
+    // Eight payments and three orders succeed. A compensation would raise this count.
     until_stored(&web, 11, JobState::Succeeded).await;
 
     tab.go("jobs?waits_for=signal+approved").await;

@@ -1,4 +1,4 @@
-//! Tests the table of handlers, and the way from a chart to its jobs.
+//! Tests the table of handlers, and navigating from a chart to its jobs.
 
 use meshwork::prelude::*;
 use meshwork::{Client, JobState};
@@ -17,8 +17,8 @@ impl Job for Mail {
     type Output = ();
 }
 
-/// Charts three more failures at `at_ms`. That makes the peak certain, whereas a node may chart a
-/// failure at the turn of a minute on either side.
+/// Adds three failures at `at_ms` to the history. This fixes the position of the peak, because a
+/// node may record a failure near a minute boundary in either minute.
 async fn record_a_spike(store: Store, at_ms: u64) {
     let (mut figures, mut writer) = (Table::<Figures>::default(), Writer::default());
     figures.update("charge", "default", |it| it.interrupted = 3);

@@ -1,5 +1,5 @@
-//! Puts long markup into every field that users control, and looks at each view on a phone and on
-//! a small laptop.
+//! Puts long markup into every user-controlled field, and checks each view at phone and small
+//! laptop sizes.
 
 use meshwork::prelude::*;
 use meshwork::{JobState, Limit, LimitTarget, Schedule};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::shop::{LATER, open, until_stored};
 
-/// Markup, the delimiters of URLs, and no place to break the line, in the 64 bytes of a name.
+/// A 64-byte name with markup, URL delimiters and no opportunity for a line break.
 const NAME: &str = "<img/src=x/onerror=alert(1)>\"'&amp;#?%2F../WWWWWWWWWWWWWWWWWWWWW";
 
 #[derive(Serialize, Deserialize)]

@@ -32,7 +32,8 @@ async fn pair(folder: &tempfile::TempDir, second: &str) -> (Mesh, Mesh) {
 async fn forgotten_pause_is_found_and_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let (web, worker) = pair(&folder, "worker").await;
-    // The node that serves the page has seen none of this.
+    // Act through the worker, so that the node that serves the page has no local knowledge of the
+    // pause.
     worker.pause_queue("mail").await.unwrap();
     worker.enqueue_all((0..109).map(|_| charge("ada").queue("mail"))).await.unwrap();
     worker.enqueue_all((0..5).map(|_| charge("bob"))).await.unwrap();

@@ -28,7 +28,7 @@ async fn filters_and_jobs_survive_a_reload_and_the_back_button() {
     tab.value("history.back()").await;
     tab.until("focused('#listed tbody tr:nth-child(60) .id')").await;
 
-    // The row does not take the focus from a user who has moved it as soon as the list appeared.
+    // If the user moves the focus as soon as the list appears, the row must not take it back.
     tab.press("#listed tbody tr:last-child .id").await;
     tab.shows("#arguments", "ada").await;
     tab.value(
@@ -146,8 +146,8 @@ async fn bulk_actions_change_only_the_jobs_that_were_counted() {
     tab.close().await;
 }
 
-/// A node cuts work short only on a large store. Here the tab gets the same responses from a small
-/// one: it asks for two jobs at a time, and ends the first bulk step early, once `release` is called.
+/// A script that simulates the partial responses of a large store. It fetches two jobs at a time,
+/// and makes the first bulk request return without progress once `release` is called.
 const AS_IF_LARGE: &str = "((real) => window.fetch = async (url, options) => {
     if (url.endsWith('/bulk') && !window.release) {
         await new Promise((resolve) => window.release = resolve);
@@ -165,7 +165,7 @@ async fn short_search_and_stopped_bulk_action_can_be_continued() {
     let (tab, _page) = open(&mesh).await;
     tab.value(AS_IF_LARGE).await;
 
-    // A list that refreshes itself goes on doing so after a response that was cut short.
+    // The list keeps refreshing after a partial response.
     tab.go("jobs?status=scheduled").await;
     tab.shows("#listed", "The search was cut short").await;
     let newest = mesh.enqueue(charge("bob").run_after(2 * LATER)).await.unwrap();
@@ -191,7 +191,8 @@ async fn short_search_and_stopped_bulk_action_can_be_continued() {
     tab.close().await;
 }
 
-/// Answers as a large store would: the first part of a count is not the last, and limits are cut short.
+/// A script that simulates a large store: counts never complete, and the listing of limits is cut
+/// short.
 const AS_IF_UNCOUNTED: &str = "((real) => window.fetch = async (url, options) => {
     if (url.includes('/count?') && url.includes('cursor=')) return new Promise(() => {});
     if (!url.includes('/count?') && !url.endsWith('/limits')) return real(url, options);

@@ -1,4 +1,4 @@
-//! Tests where the keyboard focus goes, and that a hidden tab is quiet.
+//! Tests keyboard focus, and that a hidden tab sends no requests.
 
 use super::shop::{LATER, charge, node, open};
 
@@ -43,7 +43,8 @@ async fn focus_survives_refreshes_and_dialogs_trap_and_return_it() {
     tab.confirm("Resume queue mail?").await;
     has_focus("#attention").await;
 
-    // A refresh leaves a half-typed filter alone. A dangerous dialog starts on its safe button.
+    // A refresh preserves a half-typed filter. The dialog of a destructive action initially focuses
+    // its safe button.
     tab.view("jobs").await;
     has_focus("main").await;
     tab.tab_to("#filter [name=tenant]").await;
@@ -78,7 +79,8 @@ async fn hidden_tab_sends_no_requests() {
     tab.value(RECORD).await;
 
     let before = set_hidden(true).await;
-    // Timers fire in order, so the overview's next refresh would come before this one ends.
+    // Timers fire in order, so a scheduled refresh of the overview would run before this timer
+    // fires.
     tab.value("new Promise((resolve) => setTimeout(resolve, 2500))").await;
     assert_eq!(tab.value("sent.length").await, before);
     assert!(set_hidden(false).await.as_u64() > before.as_u64(), "it refreshes at once");

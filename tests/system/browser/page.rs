@@ -26,7 +26,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.shows("#steals tbody", "us-east-1").await;
     tab.press("summary").await;
 
-    // Without stealing a burst stays where it is.
+    // Without stealing, a burst stays on the node that accepted it.
     let stolen = tab.value("total('stolen')").await;
     tab.press("#stealing").await;
     tab.until("$('#stealing').ariaChecked == 'false'").await;
@@ -39,7 +39,7 @@ async fn the_demo_is_watched_and_played_with_and_still_verifies() {
     tab.value("$('#notice').textContent = ''").await;
     tab.screenshot("demo").await;
 
-    // A region dies with a burst in its deque, of which the last job is cancelled meanwhile.
+    // Kill a region that has a burst in its deque, and cancel the burst's last job in the meantime.
     tab.until("total('done') == 800").await;
     tab.press("#stealing").await;
     tab.until("$('#stealing').ariaChecked == 'false'").await;

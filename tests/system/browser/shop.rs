@@ -1,4 +1,4 @@
-//! A small shop whose jobs the browser tests look at.
+//! A small shop application that provides jobs for the browser tests.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use meshwork_test_support::wait::{LIMIT, eventually};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// The views in the header, which end with the demo's first.
+/// The views in the header. The last one is the demo's initial view.
 const VIEWS: [&str; 11] = [
     "overview",
     "jobs",
@@ -37,7 +37,8 @@ const VIEWS: [&str; 11] = [
     "mesh",
 ];
 
-/// Repeats a search that a stall of the machine has cut short. The page leaves that to its user.
+/// A script that repeats searches that a busy machine cut short. The real page lets the user repeat
+/// them.
 const WHOLE_SEARCHES: &str = r"((real) => window.fetch = async (url, options) => {
     const isSearch = options?.method == 'GET' && /^api\/v1\/jobs(\/count|\/groups)?(\?|$)/.test(url);
     for (let tries = 1; ; tries++) {
@@ -105,7 +106,7 @@ impl Tab {
         tab
     }
 
-    /// Opens a second, empty page for [`swap`](Self::swap). Its complaints count too.
+    /// Opens a second, empty page for [`swap`](Self::swap), and collects its errors too.
     pub(crate) async fn another_page(&self) -> Page {
         let page = self.browser.new_page("about:blank").await.unwrap();
         let added = complaints_of(&page).await;
@@ -172,7 +173,7 @@ impl Tab {
         self.until(&format!("text({selector:?}).includes({text:?})")).await;
     }
 
-    /// By the keyboard.
+    /// Activates an element with the keyboard.
     pub(crate) async fn press(&self, selector: &str) {
         self.write(selector, "").await;
     }
@@ -305,7 +306,7 @@ impl Tab {
         self.resize(1_440, 900).await;
     }
 
-    /// Those since the last call.
+    /// Returns the exceptions, console lines and foreign requests since the last call.
     pub(crate) fn complaints(&self) -> Vec<String> {
         std::iter::from_fn(|| self.complaints.borrow_mut().next().now_or_never().flatten())
             .collect()
@@ -313,7 +314,7 @@ impl Tab {
 
     pub(crate) async fn close(mut self) {
         assert_eq!(self.complaints(), [""; 0]);
-        // It may be gone before it has answered.
+        // The browser may exit before it replies.
         let _ = self.browser.close().await;
         self.browser.wait().await.unwrap();
     }

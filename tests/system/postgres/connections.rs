@@ -18,8 +18,8 @@ fn claim() -> Claim {
     Claim { job: id(1), token: FencingToken(1) }
 }
 
-/// Makes two authorities, and certificates that `ca` signs. `old` has no extensions, which makes it
-/// X.509 version 1 with OpenSSL before 3.2.
+/// Creates two certificate authorities, and certificates signed by `ca`. The certificate `old` has
+/// no extensions, which makes it X.509 version 1 with OpenSSL before 3.2.
 const CERTIFICATES: &str = r#"
     set -e
     key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
@@ -39,7 +39,7 @@ const CERTIFICATES: &str = r#"
     $ca -gencrl -crldays 2 -out empty.crl; $ca -revoke server.crt; $ca -gencrl -crldays 2 -out revoked.crl
     chmod 600 *.key"#;
 
-/// Each role can log in only in the way that its name says.
+/// A `pg_hba.conf` in which each role is named after its only permitted login method.
 const ACCESS: &str = "
     local all all trust
     hostssl all encrypted 127.0.0.1/32 trust
@@ -110,7 +110,7 @@ impl Site {
         assert!(!said.contains("s3cret"), "{line}: {said}");
     }
 
-    /// Checks the same, and that `psql` agrees.
+    /// Like [`meshwork`](Self::meshwork), and also checks that `psql` agrees.
     #[track_caller]
     fn both(&self, case: &str, error: Option<&str>) {
         let psql = format!("{} -Xwc 'SELECT 1' -d", Server::program("psql").display());
@@ -267,7 +267,7 @@ async fn target_session_attrs_selects_the_server() {
     let primary = Server::start(false);
     let standby = primary.standby();
     let (p, s) = (primary.port(), standby.port());
-    // Each case says whether it reaches the standby.
+    // The last value is whether the standby is chosen, or `None` if connecting must fail.
     for (ports, target, expected) in [
         (&[s, p][..], "", Some(false)),
         (&[s, p], "any", Some(false)),

@@ -1,4 +1,4 @@
-//! Counts what requests cost the server: rows read, WAL, round trips and notifications.
+//! Measures the server-side cost of requests: rows read, WAL, round trips and notifications.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use super::fixtures::*;
 use super::flows::{begin, poll, snooze, tie};
 use super::turns::{close_all, counting, firing, leading};
 
-/// What the server has counted of its tables. Each connection tells that at its end: the store is closed for it.
+/// Closes the store and runs the statistics query `sql`. Each connection flushes its statistics
+/// when it closes.
 pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {
     t.store.close().await;
     let client = client(t).await;
@@ -35,7 +36,8 @@ pub(super) async fn counted(t: &Subject, sql: &str) -> i64 {
     client.query_one(sql, &[]).await.unwrap().get(0)
 }
 
-/// Jobs that nobody here runs, half of which have ended, with all that they can ask for.
+/// Inserts 20,000 unrelated jobs that use every option and that no node runs. Half of them have
+/// finished.
 const OTHERS: &str = "
     INSERT INTO meshwork.handlers (name) VALUES ('other');
     INSERT INTO meshwork.jobs
@@ -58,7 +60,7 @@ const OTHERS: &str = "
 
 #[actix::test]
 async fn requests_read_only_their_own_rows_whenever_their_plans_were_cached() {
-    // A plan is cached at its first use, and made again after `ANALYZE`.
+    // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("SELECT", "SELECT"), ("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
         SERVER.ask(&t.database(), before);
@@ -267,7 +269,7 @@ async fn no_request_reads_the_departed_nodes() {
     assert!(read < 5_000, "read {read} rows, beside 20,000 departed nodes");
 }
 
-/// Sends every kind of request, about jobs with numbers from `first` on. Leaves no job open.
+/// Sends every kind of request, using job numbers from `first` up. Leaves no job unfinished.
 async fn do_everything(t: &Subject, first: u64) {
     let store = &t.store;
     let [a, b] = register(store, ["a", "b"]).await;
@@ -359,7 +361,7 @@ async fn a_job_that_asks_for_nothing_is_in_no_index_of_those_that_do() {
     assert_eq!(SERVER.ask(&t.database(), asking), "3|0|0|0|0");
 }
 
-/// What an index knows of a job does not change when it starts, so the server writes a row beside the old one.
+/// Starting a job changes no indexed column, so the server can use a heap-only tuple (HOT) update.
 #[actix::test]
 async fn a_start_writes_nothing_into_the_indexes() {
     let t = Subject::postgres().await;
@@ -372,8 +374,8 @@ async fn a_start_writes_nothing_into_the_indexes() {
     assert_eq!(counted(&t, hot).await, 125);
 }
 
-/// For as long as somebody may see the jobs as they were, the index entries of all that have gone stay in front of
-/// those that are due. Claims that began there each time would meet 230 of them a job.
+/// While an old snapshot is open, the dead index entries of claimed jobs remain in front of the due
+/// jobs. If every claim scanned from the start of the index, it would read 230 entries per job.
 #[actix::test]
 async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time() {
     const JOBS: u64 = 40_000;
@@ -401,7 +403,8 @@ async fn claims_beside_an_old_snapshot_do_not_meet_all_that_has_gone_each_time()
     assert!(met < 100, "{met} entries a job");
 }
 
-/// The same for the indexes of scheduled, expiring and unsettled jobs, with a queue that is mostly empty.
+/// An old snapshot also keeps dead entries in the indexes of scheduled, expiring and unsettled
+/// jobs. Polls of a mostly empty queue must skip those entries.
 #[actix::test]
 async fn polls_beside_an_old_snapshot_skip_the_jobs_that_were_scheduled() {
     const JOBS: u64 = 20_000;
@@ -566,7 +569,8 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
     let windows = if let [first, last] = times[..] { (last - first) / 100 + 1 } else { 100 };
     assert!((1..=windows).contains(&announced), "{announced} in {windows} windows");
 
-    // The jobs look fresh to a claim that follows an announcement, so they are left to their node.
+    // Make the jobs look newly enqueued, so that a claim just after an announcement leaves them to
+    // their affinity node.
     let fresh =
         "UPDATE meshwork.job_states SET due_ms = due_ms + 3600000; NOTIFY meshwork, 'b 4 0 1'";
     SERVER.ask(&database, fresh);
@@ -576,7 +580,7 @@ async fn enqueues_by_sql_share_an_announcement_and_keep_their_affinity() {
             assert_eq!(notices.next().await, Some(Notice::For(node("b"), Nudge::now(4))));
             return;
         }
-        // The machine was too slow for the window.
+        // The announcement window ended before the claim on this slow machine, so announce again.
         SERVER.ask(&database, "NOTIFY meshwork, 'b 4 0 1'");
     }
     panic!("every claim took a job of the other node");

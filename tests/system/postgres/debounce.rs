@@ -106,7 +106,7 @@ impl Job for Reindex {
     type Output = i32;
 }
 
-/// Each version when its run begins, and again when it ends.
+/// The log of runs. Each run appends its version when it starts, and again when it ends.
 type Runs = Arc<Mutex<Vec<i32>>>;
 
 async fn reindex(Reindex(version): Reindex, runs: Data<Runs>) -> Result<i32, JobError> {

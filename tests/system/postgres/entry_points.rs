@@ -44,7 +44,8 @@ pub(super) fn enqueue_receiver() -> String {
     format!("SELECT meshwork.enqueue('idle', '0', id => {RECEIVER}, unique_key => 'k')")
 }
 
-/// Returns a query for each use that a schema version has. `name` makes its keys and ids distinct.
+/// Returns a query for each entry of [`USES`] that schema `version` supports. `name` makes the keys
+/// and ids unique.
 pub(super) fn uses(version: usize, name: &str) -> Vec<String> {
     let known = USES.iter().filter(|(since, _)| *since <= version);
     known
@@ -70,7 +71,7 @@ fn documented(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().split("meshwork.").skip(1).map(name).collect()
 }
 
-/// An entry point is in the manual, or lends its owner's privileges to its caller.
+/// An object counts as an entry point if the manual mentions it or it is `SECURITY DEFINER`.
 #[actix::test]
 async fn every_overload_of_every_entry_point_is_listed() {
     let name = database(&SERVER);

@@ -70,7 +70,7 @@ async fn a_deleted_job_is_not_mistaken_for_a_lost_commit() {
 
 #[actix::test]
 async fn a_deletion_does_not_hide_the_loss_of_a_later_commit() {
-    // The first deletion is of an old job, and the second one was ten seconds ago.
+    // The first case deletes an old job. In the second, the deletion happened ten seconds ago.
     for (finished_ago_ms, deleted_ago_ms) in [(50_000, 0), (0, 10_000)] {
         let t = Subject::postgres().await;
         let [a] = register(&t.store, ["a"]).await;

@@ -37,7 +37,7 @@ pub(super) async fn connect(options: PostgresOptions) -> Result<StoreHandle, Con
 
 /// Opens a store that puts requests into one batch if they are sent without an `await` in between.
 ///
-/// With the default budget, a preemption can end the actor's turn between two of them.
+/// With the default budget, a preemption can end the actor's time slice between two requests.
 pub(super) async fn open_batching(options: PostgresOptions) -> StoreHandle {
     let store = PostgresStore::open(options).await.unwrap();
     let budget = Budget { time: Duration::MAX, ..Budget::default() };

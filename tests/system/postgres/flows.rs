@@ -1,4 +1,5 @@
-//! Flows beside concurrent transactions, nodes of schema version 3, and the migration from it.
+//! Tests flows with concurrent transactions, with nodes of schema version 3, and across the
+//! migration from that version.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ fn step(claim: Claim, name: &str) -> SaveStep {
     SaveStep::new(claim, name, StepValue::Result("0".into()))
 }
 
-/// Stores a step with one job. Both have the name `n`.
+/// Stores a step named `n` that adds job `n` as a child or compensation.
 pub(super) async fn tie(store: &StoreHandle, claim: Claim, tie: Tie, n: u64) -> Saved {
     let jobs = vec![unclaimed(spec(n), "a")];
     ask(store, SaveStep { jobs, tie, ..step(claim, &n.to_string()) }).await.unwrap()
@@ -97,7 +98,7 @@ async fn a_locked_descendant_delays_the_compensations_the_serial_key_and_the_del
     assert_eq!(run(store, &a).await, [id(9)]);
     assert_eq!(state(store, 3).await, JobState::Cancelled);
     assert_eq!(ask(store, Delete { jobs: vec![id(1)] }).await, Ok(vec![id(1)]));
-    // The test that nodes of schema version 3 make before a retry.
+    // Nodes of schema version 3 run this check before a manual retry.
     let refused =
         "SELECT id FROM meshwork.job_states WHERE awaited AND meshwork.is_compensated(id)";
     assert_eq!(SERVER.ask(&t.database(), refused), id(3).to_string());
@@ -276,7 +277,7 @@ async fn older_nodes_get_the_replies_that_they_know_for_a_cancelled_job() {
     assert_eq!(post(&t.database(), "post", &wait), r#"{"waiting" : null}"#);
 }
 
-/// A database of schema version 3, in which any job runs on request.
+/// A database of schema version 3, with helpers that force any job to run.
 struct Released(String);
 
 impl Released {
@@ -392,10 +393,10 @@ async fn a_rewind_restores_signals_that_were_received_before_the_migration() {
     }
 }
 
-/// Families that are all undone in the end, and what their attempts have observed.
+/// The progress of families that all unwind eventually, as observed by their attempts.
 ///
-/// In the family of the root `10 * n`, the last digits 1 and 2 are children, 3 and 4 their children,
-/// 8 the compensation of the child 1, and 9 that of the root.
+/// Each family has the root `10 * n`, and a job's last digit gives its role: 1 and 2 are children,
+/// 3 and 4 are grandchildren, 8 compensates child 1, and 9 compensates the root.
 #[derive(Default)]
 struct Families {
     running: BTreeSet<u64>,

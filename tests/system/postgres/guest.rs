@@ -97,7 +97,7 @@ fn every_option(name: &str) -> String {
         (job["handler"], job["arguments"]) = ("work".into(), "é😀\\u".into());
         job
     };
-    // Some JSON libraries escape all that is not ASCII.
+    // Some JSON libraries escape all non-ASCII characters.
     let jobs = Value::from_iter(options.map(job)).to_string();
     jobs.replace('é', r"\u00e9").replace('€', r"\u20AC").replace('😀', r"\ud83d\ude00")
 }
@@ -166,7 +166,8 @@ async fn every_entry_point_works_in_every_kind_of_transaction() {
             };
             for (nth, client) in clients.iter().enumerate() {
                 run(client, begin).await;
-                // Serializable transactions that read jobs and also add some do depend on each other.
+                // Separate the reader from the writers: serializable transactions that both read
+                // and add jobs have real conflicts.
                 let mut uses = uses(MIGRATIONS.len(), &gid(nth));
                 uses.retain(|sql| sql.contains("FROM") == (nth == 0));
                 for sql in uses {

@@ -36,7 +36,7 @@ async fn enqueue_json_accepts_and_rejects_the_same_texts_as_the_library() {
         for text in accepted() {
             let ids =
                 enqueue(&client, cast, &text).await.unwrap_or_else(|e| panic!("{text:.200}: {e}"));
-            // The second round meets the unique key of the first.
+            // Skip unique jobs in the second round, where they would be duplicates.
             if cast == "text" || !text.contains("unique") {
                 assert_eq!(ids.len(), text.matches("\"handler\"").count());
                 assert_stored(&t.store, &text).await;

@@ -112,7 +112,8 @@ async fn concurrent_claims_never_exceed_a_concurrency_limit() {
     let work = async |(store, owner): &(StoreHandle, Owner), mut rng: fastrand::Rng| {
         let (mut running, mut idle_claims) = (Vec::new(), 0);
         while done.get() < JOBS {
-            // A job counts here for a part of the time for which it is claimed.
+            // A job is counted in `held` only during part of its claim, so the count is a lower
+            // bound.
             for gate in gates(&running) {
                 *held.borrow_mut().get_mut(&gate).unwrap() -= 1;
             }
@@ -291,7 +292,7 @@ async fn concurrent_starts_take_exactly_the_tokens_of_a_rate() {
             started
         };
         let started: usize = join_all(nodes.iter().map(|node| work(node, 8))).await.iter().sum();
-        // A claim skips what another has locked, so a few tokens may be left.
+        // A claim skips rows that another claim has locked, so a few tokens may be left.
         assert_eq!(started + work(&nodes[0], 16).await, expected);
         t.clock.advance(HOUR);
     }
@@ -321,7 +322,8 @@ async fn claim_that_has_jobs_parks_none_for_a_gate_that_is_only_locked() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "k", Limit::new().concurrency(9)).await;
-    // The claim locks this gate for the higher priority, and may then wait for no key.
+    // The claim locks the tenant's gate for the high-priority job, and must not wait for a key's
+    // gate after that.
     set_limit(&t.store, LimitTarget::tenant("*"), Limit::new().concurrency(9)).await;
     insert_all(&t.store, &a, [limited(1, "k"), JobSpec { priority: 1, ..spec(2) }]).await;
     let other = client(&t).await;
@@ -329,7 +331,7 @@ async fn claim_that_has_jobs_parks_none_for_a_gate_that_is_only_locked() {
     assert_eq!(ids(&claim_due(&t.store, &a, 9).await), [id(2)]);
     assert!(ask(&t.store, NextDue::of(node("a"))).await.unwrap().due_in.is_some());
     other.batch_execute("COMMIT").await.unwrap();
-    // A parked job would make the insert park this one too.
+    // If job 1 had been parked, the insert would park this job too.
     let job = NewJob { claim: true, ..unclaimed(limited(3, "k"), "a") };
     let gated = Inserted::Gated { token: FencingToken(1), is_started: false };
     assert_eq!(insert(&t.store, &a, vec![job]).await, [gated]);
@@ -356,7 +358,7 @@ async fn concurrent_inserts_claim_exactly_half_of_a_limit() {
                 claimed
             };
             let claimed: usize = join_all((0..).zip(&nodes).map(work)).await.iter().sum();
-            // An insert gives up on a lock that is held for long, so some room may be left.
+            // An insert stops waiting for a long-held lock, so some permits may be left.
             assert_eq!(claimed + work((9, &nodes[0])).await, 6, "{scope:?} {limit:?}");
             let rest = claim_due(&t.store, &nodes[0].1, 99).await;
             let attempts: Vec<_> = rest.iter().map(|job| (job.attempt, job.token)).collect();
@@ -418,8 +420,8 @@ const READ: &str = "
     )))::bigint FROM pg_stat_user_tables t
     WHERE relname IN ('jobs', 'job_states', 'limits', 'limit_buckets', 'limit_wakes')";
 
-/// Adds 20,000 parked jobs of the key `hot`. Also adds as many rules, and as many keys that have
-/// an empty bucket and a parked job.
+/// Adds 20,000 parked jobs with the key `hot`, 20,000 rules, and 20,000 keys that each have an
+/// empty bucket and a parked job.
 const BACKLOGS: &str = "
     INSERT INTO meshwork.limits SELECT 0, 'other/' || n, 1, NULL, NULL, NULL, false FROM generate_series(1, 20000) n;
     INSERT INTO meshwork.jobs (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)
@@ -435,7 +437,7 @@ const BACKLOGS: &str = "
 
 #[actix::test]
 async fn claims_read_neither_parked_backlogs_nor_other_keys() {
-    // A plan is cached at its first use, and made again after `ANALYZE`.
+    // A plan is cached on first use, and replanned after `ANALYZE`.
     for (before, after) in [("ANALYZE", "SELECT"), ("SELECT", "ANALYZE")] {
         let t = Subject::postgres().await;
         let [a] = register(&t.store, ["a"]).await;
@@ -554,7 +556,7 @@ async fn small_claims_use_the_room_of_more_keys_than_one_claim_checks() {
     let [a] = register(&t.store, ["a"]).await;
     set_limit(&t.store, "*", Limit::new().concurrency(6)).await;
     insert_all(&t.store, &a, (0..400).map(|n| limited(n, &format!("k{}", n / 8)))).await;
-    // The clock stands still, so no key is found by a fallback.
+    // The clock is frozen, so the fallback timer wakes no key.
     for claims in 0..50 * 6 / 4 {
         assert_eq!(claim_due(&t.store, &a, 4).await.len(), 4, "after {claims} claims");
     }

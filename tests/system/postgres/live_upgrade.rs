@@ -142,8 +142,9 @@ async fn upgrade_in_use(version: usize, is_printed: bool) {
     });
     let upgrade = async {
         let options = PostgresOptions::new(&url("deployer", &name)).unwrap();
-        // On a busy machine, a timeout can end the session before its first statement. One that
-        // stays in force fails every try, because it is shorter than the wait for a vacuum.
+        // Retry, because on a busy machine a role's timeout can end the session before its first
+        // statement. A timeout that the migration fails to lift would still fail every try, because
+        // it is shorter than the wait for a vacuum.
         let is_done = async || {
             let ran = if is_printed {
                 run_printed("deployer", &name, version).await.map(drop)
@@ -244,7 +245,7 @@ async fn a_blocked_migration_names_its_blocker_lets_it_work_and_can_be_repeated(
     let (app, observer) = (client("postgres", &name).await, client("postgres", &name).await);
     app.batch_execute(&enqueue_receiver()).await.unwrap();
     app.batch_execute("SET application_name = nightly; BEGIN; TABLE meshwork.steps").await.unwrap();
-    // These need the tables that the migration has locked first.
+    // These statements need the tables that the migration locks first.
     let work = async {
         until_any(&observer, LOCK_WAITS).await;
         app.batch_execute(&uses(2, "blocker").join(";")).await.unwrap();

@@ -19,7 +19,7 @@ async fn each_tenant_is_served_only_by_its_mesh() {
         SERVER.create(name, None);
         let store = || Store::postgres(&SERVER.url(name)).unwrap();
         let node = || Mesh::builder(name).mesh_name(name).store(store()).status_socket(None);
-        // Even a seed of the wrong mesh does not join the two.
+        // A seed from the other mesh is rejected instead of merging the two meshes.
         if let Some((other, _)) = meshes.first() {
             let error = node().seed(other.gossip_addr().to_string()).start().await.unwrap_err();
             assert!(error.to_string().contains("the peer's mesh has another name"), "{error}");

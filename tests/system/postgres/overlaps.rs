@@ -23,7 +23,7 @@ struct User {
     open: Option<Vec<JobId>>,
 }
 
-/// A store, and the jobs of one seed.
+/// A store with the jobs generated from one random seed.
 struct Scene<'a> {
     t: &'a Subject,
     node: &'a Owner,
@@ -35,7 +35,7 @@ struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Invents a job. It may wait for a recent job, or for the last one of its own transaction.
+    /// Generates a job. It may depend on a recent job, or on the last job of its own transaction.
     fn job(&mut self, own: &[JobId]) -> NewJob {
         let n = self.seed * 1_000 + self.terms.len() as u64;
         let key = format!("{}/{}", self.seed, self.rng.u8(..2));
@@ -158,7 +158,8 @@ fn enqueue_unique(n: u64) -> String {
     format!("SELECT meshwork.enqueue('digest', '1', id => '{}', unique_key => 'k')", id(n))
 }
 
-/// Job 1 has the unique key and is claimed by the returned node, and has just expired.
+/// Creates a store in which job 1 holds the unique key, is claimed by the first returned node, and
+/// has just expired.
 async fn with_expired_holder() -> (Subject, [Owner; 2]) {
     let t = Subject::postgres().await;
     let nodes = register(&t.store, ["a", "b"]).await;
@@ -221,7 +222,8 @@ async fn a_new_limit_does_not_wait_for_a_transaction_that_takes_an_expired_jobs_
 async fn the_migration_frees_jobs_that_the_previous_release_left_waiting_for_each_other() {
     let database = released_database(&SERVER, 2);
     let (older, newer) = (id(1), id(2));
-    // The newer job was committed first and took the front, where it waits for the older one.
+    // The newer job committed first and became the head of the serial key, but depends on the older
+    // job behind it.
     let cycle = format!(
         "SELECT meshwork.lane('digest', 'default');
         SELECT meshwork.enqueue('digest', '1', id => '{older}', serial_key => 'cycle', queue => 'default', max_attempts => 1);

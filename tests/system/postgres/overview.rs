@@ -1,4 +1,4 @@
-//! Tests what a census costs the server, and what it needs of its role.
+//! Tests the server-side cost of a census, and the privileges that it needs.
 
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::overview::count::Budget;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::costs::counted;
 use super::fixtures::client;
 
-/// 5,000 jobs each that are queued, retrying, dead and succeeded.
+/// Inserts 5,000 jobs in each of four states: queued, retrying, dead and succeeded.
 const JOBS: &str = "
     INSERT INTO meshwork.handlers (name) VALUES ('other');
     INSERT INTO meshwork.jobs (id, handler, arguments, tenant, priority, max_attempts, pinned, origin, enqueued_ms)

@@ -24,7 +24,7 @@ use tokio_postgres::{AsyncMessage, NoTls};
 
 use super::fixtures::database;
 
-/// Waits for its cancellation, or returns at once.
+/// A job that waits to be cancelled if its flag is set, and otherwise returns at once.
 #[derive(Serialize, Deserialize)]
 struct Work(bool);
 
@@ -154,7 +154,7 @@ async fn singletons_and_actors_answer_unlinked_nodes_with_and_without_notificati
     ];
     let checks = stores.map(async |store| {
         let ((worker, caller), mut all) = (pair(&store).await, String::new());
-        // The second is too large for a notification.
+        // The second message is too large for a notification.
         for more in ["a".to_owned(), "é".repeat(20_000)] {
             all.push_str(&more);
             let message = Text::message("key", &Append(more.clone()));

@@ -7,7 +7,7 @@ use super::fixtures::released_database;
 
 /// Lists the columns of the view `meshwork.job`, and the parameters and results of the public functions.
 ///
-/// A parameter's position is part of its fact, because callers may pass arguments by position.
+/// Each parameter is listed with its position, because callers may pass arguments by position.
 const INTERFACE: &str = "
     SELECT format('view meshwork.job: column %s %s', column_name, udt_name)
     FROM information_schema.columns WHERE table_schema = 'meshwork' AND table_name = 'job'
@@ -23,8 +23,8 @@ const INTERFACE: &str = "
     WHERE r.routine_schema = 'meshwork' AND r.routine_name IN ('enqueue', 'enqueue_json', 'signal')
         AND fact IS NOT NULL";
 
-/// Keeps the jobs that were due at the time of the dump due on a machine whose clock is set before that
-/// time. On any other machine it changes nothing. The time of the dump completes the statement.
+/// Keeps the dump's due jobs due if this machine's clock is earlier than the dump. It changes
+/// nothing on other machines. Append the time of the dump to complete the statement.
 const KEEP_DUE: &str = "
     UPDATE meshwork.job_states SET due_ms = now.unix_ms FROM meshwork.clock() AS now
     WHERE due_ms BETWEEN now.unix_ms AND";

@@ -125,7 +125,7 @@ async fn printed_sql_creates_a_schema_that_nodes_accept() {
 async fn migrated_definitions(database: &str) -> Vec<String> {
     let url = SERVER.url(database);
     migrate(&PostgresOptions::new(&url).unwrap()).await.unwrap();
-    // An upgrade keeps these for the statements and views that refer to them.
+    // An upgrade keeps these obsolete objects, because statements and views may refer to them.
     let retired = "
         SELECT 'DROP FUNCTION ' || oid::regprocedure || ';' FROM pg_proc WHERE proname = 'enqueue_v2'
         UNION ALL SELECT 'DROP TYPE ' || oid::regclass || ' CASCADE;' FROM pg_class WHERE relname ~ '_before_migration$'";

@@ -26,7 +26,7 @@ fn effects(database: &str) -> String {
     SERVER.ask(database, "SELECT string_agg(step, ' ' ORDER BY step) FROM effects")
 }
 
-/// Starts job 1 on the node `a`, which it returns.
+/// Starts job 1 on the node `a`, and returns that node.
 async fn running(store: &StoreHandle) -> Owner {
     let [a] = register(store, ["a"]).await;
     insert(store, &a, vec![NewJob { start: true, ..claimed(1, &a) }]).await;
@@ -102,7 +102,7 @@ async fn a_frozen_attempt_blocks_nobody_and_cannot_commit_late() {
     assert_eq!(results, [Some(r#""\u0000""#)]);
 }
 
-/// Holds the URL of the database.
+/// A job whose argument is the URL of the database.
 #[derive(Serialize, Deserialize)]
 struct Pay(String);
 
@@ -165,7 +165,8 @@ async fn transactional_steps_take_effect_once() {
 
 #[actix::test]
 async fn a_step_whose_statement_was_not_committed_fails_the_job_at_once() {
-    // The result whose statement is executed, the end of the transaction, and the effects that remain.
+    // Each case has the step result that is recorded (if any), the transaction's last statement,
+    // and the expected effects.
     let mistakes = [
         (None, "COMMIT", "own"),
         (Some([1; 3]), "ROLLBACK", ""),

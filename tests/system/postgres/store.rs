@@ -92,10 +92,10 @@ async fn a_renewal_does_not_wait_for_those_who_use_the_lease() {
     let t = Subject::postgres().await;
     let [a] = register(&t.store, ["a"]).await;
     let client = client(&t).await;
-    // As a batch of changes does that goes on for long.
+    // Hold the shared lease lock, as a long-running exchange does.
     client.batch_execute("BEGIN; SELECT meshwork.lock_lease('a', false)").await.unwrap();
     assert_eq!(ask(&t.store, Renew { owner: a.clone() }).await, Ok(Renewal::default()));
-    // The lease cannot be ended meanwhile: what the batch writes is written under it.
+    // The reaper must wait, because the exchange's writes rely on the lease.
     let reap = t.store.call(Reap { owner: a.clone(), renewals: 1, ended: true });
     let waits = "
         SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
@@ -162,7 +162,7 @@ async fn a_user_who_keeps_a_transaction_open_holds_up_no_node() {
     );
     user.batch_execute(&enqueue).await.unwrap();
 
-    // Who wants the same unique key has to wait for what becomes of it, and nobody else has.
+    // Only an insert with the same unique key has to wait for the open transaction.
     let terms = Terms { unique: Some("u".into()), ..Terms::default() };
     let same = unclaimed(JobSpec { terms, ..spec(6) }, "a");
     let same = t.store.call(Insert { owner: a.clone(), jobs: vec![same] });
@@ -197,7 +197,7 @@ async fn only_who_wants_a_unique_key_waits_for_the_transaction_that_has_it() {
         id(9)
     );
     user.batch_execute(&enqueue).await.unwrap();
-    // These fill a batch. While it is done the others gather, and come as one.
+    // These jobs fill a batch. While it runs, the following inserts accumulate into one batch.
     let many = (10..5_010).map(|n| unclaimed(spec(n), "a")).collect();
     let many = t.store.call(Insert { owner: a.clone(), jobs: many });
     let of = |n, key: Option<&str>| {
@@ -260,7 +260,7 @@ async fn the_next_of_a_serial_key_comes_also_when_the_one_before_it_is_removed_a
     let first = NewJob { claim: true, ..unclaimed(serial(1, "k"), "a") };
     insert(&t.store, &a, vec![first, unclaimed(serial(2, "k"), "a")]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
-    // Its end is there, and nobody has settled yet what that means to others.
+    // Finish the first job without settling it.
     let end =
         "UPDATE meshwork.job_states SET state = 4, owner = NULL, finished_ms = 0 WHERE state = 2";
     SERVER.ask(&t.database(), end);
@@ -269,7 +269,7 @@ async fn the_next_of_a_serial_key_comes_also_when_the_one_before_it_is_removed_a
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(2), 1, 1)]);
 }
 
-/// As a process does that was stopped in the middle of a commit.
+/// Simulates a process that freezes in the middle of a commit.
 #[actix::test]
 async fn nobody_waits_for_long_for_who_settles_and_goes_silent() {
     let t = Subject::postgres().await;

@@ -20,7 +20,7 @@ use tokio_postgres::{Client, NoTls};
 
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
 
-/// A database with a table of the application's own.
+/// Creates a database with the application table `counts`.
 fn database() -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let name = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -43,7 +43,7 @@ const LIMIT_KEYS: &str = "SELECT limit_key FROM meshwork.job WHERE limit_key IS 
 const ADD: &str = "
     INSERT INTO counts VALUES ($1, 1) ON CONFLICT (name) DO UPDATE SET count = counts.count + 1";
 
-/// Counts its name; then fails as often as it says.
+/// A job that increments the counter `name`, and then fails in its first `failures` attempts.
 #[derive(Clone, Serialize, Deserialize)]
 struct Add {
     name: String,
@@ -68,7 +68,7 @@ fn one(name: &str, failures: u32) -> Enqueue<Add> {
     Enqueue::new(&Add { name: name.into(), failures }).backoff(soon, soon)
 }
 
-/// A node that looks for nothing by itself.
+/// Returns a node that polls only hourly, so it finds jobs only when notified.
 fn node(database: &str) -> meshwork::MeshBuilder {
     let store = Store::postgres(&SERVER.url(database)).unwrap();
     Mesh::builder("a").bind("127.0.0.1:0").store(store).poll_interval(Duration::from_secs(3_600))
@@ -91,7 +91,7 @@ async fn a_handlers_writes_are_there_once_however_often_it_failed() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Writes, tells that it has, and waits.
+/// A job that writes a row, notifies the test, and waits to be released.
 #[derive(Serialize, Deserialize)]
 struct Slow;
 
@@ -114,7 +114,7 @@ async fn slow(_: Slow, tx: PgTransaction, steps: Data<Arc<Steps>>) -> Result<u32
     Ok(run)
 }
 
-/// Needs no transaction.
+/// A job that uses no transaction.
 #[derive(Serialize, Deserialize)]
 struct Plain;
 
@@ -135,7 +135,8 @@ async fn a_run_that_has_lost_its_job_commits_nothing_and_holds_nobody_up() {
     let mesh = node(&database).job(slow).data(steps.clone()).slots(2).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
-    // What a reaper does, when a node is silent for too long. The first run still holds the row of its count.
+    // Requeue the job as a reaper does after a lease expires. The first attempt still locks its
+    // counter's row.
     let requeue = "
         UPDATE meshwork.job_states SET state = 1, owner = NULL, started = NULL, token = token + 1;
         SELECT pg_notify('meshwork', 'sql 0 0')";
@@ -156,10 +157,11 @@ async fn handlers_that_hold_every_connection_hold_up_no_lease_and_no_other_job()
     let mesh = builder.lease_term(Duration::from_secs(3)).start().await.unwrap();
     let first = mesh.enqueue(Enqueue::new(&Slow)).await.unwrap();
     assert_eq!(runs.recv().await, Some(1));
-    // It waits for longer, and its time begins with its transaction.
+    // This job waits for a connection for longer than its timeout, which starts only with its
+    // transaction.
     let second = Enqueue::new(&Slow).timeout(Duration::from_secs(1)).max_attempts(1);
     let second = mesh.enqueue(second).await.unwrap();
-    // Three renewals are a term.
+    // Wait for two lease terms, of three renewals each.
     let renewals = || SERVER.ask(&database, "SELECT renewals FROM meshwork.nodes WHERE id = 'a'");
     let until = renewals().parse::<u64>().unwrap() + 6;
     while renewals().parse::<u64>().unwrap() < until {
@@ -219,7 +221,7 @@ async fn a_database_that_takes_no_further_connection_costs_no_attempt() {
         assert_eq!(recorded, None, "its handler was not begun");
     }
     SERVER.ask("postgres", &take(true));
-    // The first pause is a second; the next is longer by the time for which there was no transaction.
+    // The first backoff is one second. The next is longer by the duration of the outage.
     let pause = format!(
         "SELECT due_ms - (meshwork.clock()).steady_ms > 1000 FROM meshwork.job_states WHERE id = '{}'",
         ticket.id()
@@ -250,11 +252,12 @@ async fn a_server_that_only_reads_is_connected_to_with_pauses() {
     let before = connections();
     let error = identify().await.unwrap_err().to_string();
     assert!(error.contains("cannot execute UPDATE in a read-only transaction"), "{error}");
-    // Pauses of 25 ms at least, which double: a second has room for 5. The server may count two late.
+    // The backoff starts at 25 ms or more and doubles, so five retries fit in a second. The server
+    // may also count two earlier connections late.
     let made = connections() - before;
     assert!(made <= 8, "{made} connections");
     only_read(false);
-    // The rest of the last pause can take up most of a request's second.
+    // Retry, because the remaining backoff can use up most of a request's one-second timeout.
     eventually("the store writes again", async || identify().await.is_ok()).await;
 }
 
@@ -282,7 +285,7 @@ async fn a_request_whose_deadline_passes_during_a_retry_reports_the_cause() {
     assert!(error.contains("in a read-only transaction"), "{error}");
 }
 
-/// Leaves its context to others when it returns.
+/// A job whose context outlives its handler.
 #[derive(Serialize, Deserialize)]
 struct Share;
 
@@ -303,7 +306,7 @@ async fn share(
         kept.lock().unwrap().push(other);
         return Err(JobError::retry("not yet"));
     }
-    // It is dropped at its next turn, after this has returned.
+    // The aborted task drops its context at its next poll, after the handler has returned.
     actix_rt::spawn(async move { other.cancelled().await }).abort();
     Ok(cx.attempt())
 }
@@ -349,7 +352,7 @@ async fn a_job_is_there_when_the_transaction_that_enqueued_it_is_committed() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Counts, and enqueues one that does, and fails the first time.
+/// A job that increments a counter, enqueues an [`Add`] job, and fails its first attempt.
 #[derive(Serialize, Deserialize)]
 struct Chain;
 
@@ -388,7 +391,7 @@ async fn any_program_can_enqueue_by_a_statement() {
     let id: JobId = serde_json::from_value(id.into()).unwrap();
     assert_eq!(mesh.outcome(&Ticket::<Add>::of(id)).await, Ok(Outcome::Succeeded(1)));
     assert_eq!(count(&database, "sql"), "1");
-    // What has passed is due at once.
+    // A job whose start time is in the past is due immediately.
     for late in ["run_at => '1950-01-01'", "delay => interval '-1 hour'"] {
         let late = enqueue.replace("')", &format!("', {late}, priority => 3, serial_key => 'k')"));
         let id: JobId = serde_json::from_value(SERVER.ask(&database, &late).into()).unwrap();

@@ -1,4 +1,5 @@
-//! The turns of actors beside other transactions, lost replies and nodes of schema version 3.
+//! Tests the turns of actors with concurrent transactions, lost replies and nodes of schema version
+//! 3.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ const MORE: Closed = Closed::Done { has_more: true, undelivered: Vec::new() };
 const OPEN_TURNS: &str = "\0\0\x08\0\x01\0\x01\0\x01";
 const CLOSE_TURNS: &str = "\0\0\x17\0\x01\0\x01\0\x01";
 
-/// A call that follows no read, and raises the version of the state by one.
+/// Returns a turn that handles one call without a prior read, and increments the state's version.
 pub(super) fn counting(n: u64, key: &str, known: i64) -> CloseTurn {
     CloseTurn { known, state: Some(version(known + 1)), unread: Some(0), ..calling(n, key) }
 }
@@ -127,7 +128,7 @@ async fn id_that_races_as_a_call_and_as_an_insert_is_applied_once() {
     for n in 0..100 {
         let key = n.to_string();
         let call = async {
-            // Reads of varying number shift the call against the insert.
+            // Vary the number of reads, to shift the call's timing relative to the insert.
             join_all((0..n % 4).map(|_| open(store, &a, reading(&key)))).await;
             close(store, &a, counting(n, &key, 0)).await
         };
@@ -244,7 +245,8 @@ async fn guest_notifies_the_host_of_a_few_due_messages_and_announces_the_rest() 
     assert_eq!(heard(&guest, vec![message(9, "k")], "a").await, "k, announced");
 }
 
-/// Returns the statement with which a node of schema version 3 sets the timer `n`, or fires another one as the message `n`.
+/// Returns the statement with which a node of schema version 3 sets timer `n`. With `fires`, the
+/// statement instead fires that timer as message `n`.
 fn old_turn(n: u64, delay_ms: u64, fires: Option<u64>) -> String {
     let serial_key = fires.map(|_| "k");
     let job = json!({

@@ -37,11 +37,18 @@ const NOTE_PROGRESS: &str = "
         WHERE s.token = u.token AND s.state + 0 = {CLAIMED} AND s.started IS NOT NULL FOR NO KEY UPDATE OF s SKIP LOCKED
     )
     UPDATE meshwork.job_states s SET progress = r.progress FROM runs r WHERE s.id = ANY (ARRAY[r.id]) RETURNING 1";
-/// Deletes some of the jobs that finished in state `$1`, except those with unfinished dependants.
-/// If the next job of a serial key has not been released yet, that job is left unsettled in its predecessor's place.
-/// A link to a job that had to succeed and did not is kept without its target, so that a replay is refused.
-/// If that job succeeded after it had cancelled its dependant, the link gets an unused id, which permits a replay.
-/// Deleting a job that a node may still keep as [evidence of its commits](super::history) is noted in `store`.
+/// Builds a statement that deletes selected jobs in the final state `$1`, except those with
+/// unfinished dependants.
+///
+/// If the next job of a deleted job's serial key has not been released yet, that next job is added
+/// to `unsettled`.
+///
+/// If a deleted prerequisite had to succeed and did not, its dependency edge is kept with a NULL
+/// target, so that a manual retry of the dependant is refused. If the prerequisite succeeded only
+/// after its dependant had been cancelled, the edge gets an unused id, which allows the retry.
+///
+/// If a node may still rely on a deleted job as [evidence of its commits](super::history), the time
+/// of the deletion is recorded in `store`.
 macro_rules! delete {
     ($which:expr, $limit:literal) => {
         concat!("
@@ -93,7 +100,7 @@ macro_rules! delete {
     SELECT id, finished_ms FROM old")
     };
 }
-/// Adds the rule of `keeps_message` to a condition.
+/// Extends a condition to spare recent actor messages, by the rule of `keeps_message`.
 macro_rules! sparing_messages {
     ($which:literal) => {
         concat!($which, " AND (s.is_message IS NOT TRUE OR $1 <> {SUCCEEDED}
@@ -101,27 +108,30 @@ macro_rules! sparing_messages {
                 AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - {MESSAGE_KEPT_MS}, steady_ms, '(]') FROM meshwork.clock()))")
     };
 }
-/// Deletes up to `$3` jobs that finished from `$4` on and at least `$2` ago, by the rule of `StoreTime::ended_ago`.
+/// Deletes up to `$3` jobs that finished at or after `$4`, and at least `$2` ms ago as defined by
+/// `StoreTime::ended_ago`.
 const PRUNE: &str = delete!(
     sparing_messages!("s.state = $1 AND s.finished_ms >= $4 AND s.finished_ms <= (SELECT unix_ms - $2 FROM meshwork.clock())
         AND NOT s.finished_ms <@ (SELECT int8range(steady_ms - $2, steady_ms, '(]') FROM meshwork.clock())"),
     "ORDER BY s.finished_ms LIMIT $3"
 );
-/// Deletes those of the jobs `$2` that finished by `$3`.
+/// Deletes the jobs listed in `$2` that finished at or before `$3`.
 const PRUNE_LISTED: &str = delete!(
     sparing_messages!("s.id = ANY ($2) AND s.state + 0 = $1 AND coalesce(s.finished_ms, 0) <= $3"),
     ""
 );
 /// Deletes the jobs `$2`, however recently they finished.
 pub(super) const DELETE: &str = delete!("s.id = ANY ($2) AND s.state + 0 = $1", "");
-/// Waits for the exchanges that may have missed a pause or a limit. Later ones see it.
+/// Locks all leases, to wait for in-flight exchanges that may have missed a new pause or limit.
+/// Later exchanges see the change.
 pub(super) const LOCK_LEASES: &str = "
     SELECT meshwork.lock_lease(id, true) FROM (SELECT id FROM meshwork.nodes WHERE NOT reaped ORDER BY seq) n";
 const PAUSE: &str = "
     INSERT INTO meshwork.paused (queue, since_ms) SELECT $1, unix_ms FROM meshwork.clock()
     ON CONFLICT DO NOTHING RETURNING 1";
 const RESUME: &str = "DELETE FROM meshwork.paused WHERE queue = $1 RETURNING 1";
-/// Nudges all nodes with the lowest priority, so that none releases a job before it knows what is waiting.
+/// Nudges all nodes. The nudge carries the lowest priority, so that no node releases a job before
+/// it knows which jobs are waiting.
 pub(super) const NUDGE: &str = "SELECT 1 FROM pg_notify('meshwork', 'sql -32768 0')";
 
 /// Runs a statement that finishes `jobs`, settles them, and commits.
@@ -139,7 +149,7 @@ pub(super) async fn change(
     Ok(rows)
 }
 
-/// Commits `steps` in one round trip, and returns the number of rows of the last one.
+/// Commits `steps` in one round trip, and returns the row count of the last query.
 async fn count(session: &mut Session, deadline: Instant, steps: &[Step<'_>]) -> StoreResult<usize> {
     let commit = async |link: &Link| Ok(link.commit(steps).await?.last().map_or(0, Vec::len));
     session.transact(Access::Idempotent, deadline, commit).await
@@ -183,7 +193,8 @@ impl Task for Prune {
         }
         let (state, max) = (i16::from(self.state.number()), self.max.min(PRUNE_MAX));
         let mut deleted = 0;
-        // The second search finds the jobs that were locked or needed when the cursor passed them.
+        // Resume at the saved cursor, then rescan from the start for jobs that were locked or still
+        // needed when the cursor passed them.
         for from_ms in session.pruned_ms.remove(&state).into_iter().chain([i64::MIN]) {
             let left = (max - deleted) as i64;
             let prune = async |link: &Link| {

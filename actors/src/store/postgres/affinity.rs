@@ -53,7 +53,7 @@ fn keyed_jobs<'a>(row: &Row, ranges: &'a [Left]) -> Result<Vec<KeyedJob<'a, Uuid
     let ids: Vec<Uuid> = row.try_get(1)?;
     let (handlers, keys): (Vec<&str>, Vec<&str>) = (row.try_get(2)?, row.try_get(3)?);
     let queues: Vec<Option<&str>> = row.try_get(4)?;
-    // A row that cannot be read is set aside by the claim that takes it.
+    // Skip an unreadable row. It is set aside when a node claims it.
     let keyed = |at: usize| {
         let range = ranges.get(usize::try_from(nths[at] - 1).ok()?)?;
         let handler = HandlerName::new(handlers[at]).ok()?;

@@ -1,8 +1,9 @@
-//! Paces the inserts that an application's open transaction blocks, so that they delay nobody else.
+//! Paces retries of inserts that are blocked by an application's open transaction, so that they do
+//! not delay other requests.
 //!
-//! PostgreSQL can only wait for a key by occupying a connection, so these inserts poll. Of those with
-//! the same keys, only the first does, and the others follow it together. First and repeated tries each
-//! use at most a quarter of the time.
+//! Waiting for a key in PostgreSQL occupies a connection, so blocked inserts poll instead. Among
+//! inserts with the same keys, only the first polls, and the rest proceed together once it
+//! succeeds. First tries use at most a quarter of the time, and so do later tries.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,22 +17,23 @@ use tokio::sync::{Mutex as Turn, oneshot};
 use super::requests::Pending;
 use crate::store::limits::{KEY_LOCK_WAIT, LOCK_WAIT};
 
-/// One more attempt at an insert. The insert returns through `again` if it is still blocked.
+/// A retry of a blocked insert. If the insert is still blocked, it is sent back through `again`.
 pub(super) struct Probe {
     pub(super) asked: Pending<Insert>,
     pub(super) again: oneshot::Sender<Pending<Insert>>,
 }
 
-/// The inserts that wait for the same keys. The value is whether the first of them has got through.
+/// A queue of inserts that wait for the same keys. The value becomes `true` once the first insert
+/// is no longer blocked.
 type Line = Turn<bool>;
 
 /// The blocked inserts of a store.
 #[derive(Default)]
 pub(super) struct Blocked {
-    /// By the hash of the keys that the inserts in the line want.
+    /// The wait queues, indexed by the hash of their inserts' keys.
     lines: Mutex<HashMap<u64, Weak<Line>>>,
-    /// An insert may merely have shared an exchange with a blocked one, so its first try does not wait
-    /// for those that are known to be blocked.
+    /// Paces first tries separately. An insert may have failed only because it shared an exchange
+    /// with a blocked insert, so it should not queue behind inserts that are known to be blocked.
     first_tries: Turn<()>,
     later_tries: Turn<()>,
 }
@@ -43,10 +45,11 @@ impl Blocked {
         !lines.is_empty() && lines.get(&keys(insert)).is_some_and(|line| line.strong_count() > 0)
     }
 
-    /// Passes an insert to `submit` until it is answered, which its deadline also causes.
+    /// Resubmits an insert through `submit` until it completes or its deadline passes.
     ///
-    /// Returns the insert if an earlier one has found its keys free, so that it can share an exchange.
-    /// With a round trip for each insert, a long line would outlast its deadlines.
+    /// If an earlier insert has found the keys free, returns this insert so that the caller can
+    /// batch it into an exchange. With one round trip per insert, a long queue would miss its
+    /// deadlines.
     pub(super) async fn retry(
         &self,
         asked: Pending<Insert>,

@@ -21,15 +21,15 @@ use super::step::step;
 use super::task::Task;
 use super::upkeep::{catch_up, settle_rest};
 
-/// Locks the job `$1` if it is the only one.
+/// Waits for the job's row lock if `$1` contains exactly one job.
 const AWAIT_SINGLE: &str = "
     SELECT 1 FROM meshwork.job_states WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 FOR NO KEY UPDATE";
-/// The same, with the stronger lock of a deletion.
+/// Like [`AWAIT_SINGLE`], for a finished job and with the stronger lock that a deletion needs.
 const AWAIT_SINGLE_FINISHED: &str = "
     SELECT 1 FROM meshwork.job_states
     WHERE id = ($1::uuid[])[1] AND cardinality($1) = 1 AND state + 0 IN ({FINISHED}) FOR UPDATE";
-/// Unless `$2` is zero, it changes only the failed jobs that are due in more than that time. Sleeps end by the
-/// rule of `skipped_ms`.
+/// Makes the jobs `$1` due now. If `$2` is not zero, only failed jobs that are due more than `$2`
+/// ms from now are changed. A flow's sleeps are ended by the rule of `skipped_ms`.
 const RUN_NOW: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock()),
     early AS MATERIALIZED (
@@ -61,7 +61,7 @@ const CANCEL_UNSTARTED: &str = "
     ))
     RETURNING s.id, s.serial_key IS NOT NULL OR s.awaited";
 
-/// Returns those of `jobs` that `rows` begin with, each once.
+/// Returns the subset of `jobs` whose ids are in the first column of `rows`, without duplicates.
 fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, Trouble> {
     let ids = rows.iter().flatten().map(|row| row.try_get(0));
     let mut ids = ids.collect::<Result<HashSet<Uuid>, _>>()?;
@@ -70,7 +70,7 @@ fn changed(jobs: &[JobId], rows: &[Vec<Row>]) -> Result<Vec<JobId>, Trouble> {
 
 impl Task for RunNow {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        // A job from SQL may be hidden until it is settled.
+        // A job enqueued through SQL may be invisible until it is settled.
         settle_rest(session).await;
         let deadline = catch_up(session, &self.jobs, deadline).await?;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
@@ -103,7 +103,8 @@ impl Task for CancelUnstarted {
 
 impl Task for Delete {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobId>> {
-        // A dependant from SQL protects its prerequisites only once it is settled.
+        // A dependant enqueued through SQL protects its prerequisites from deletion only once it is
+        // settled.
         settle_rest(session).await;
         let ids: Vec<Uuid> = self.jobs.iter().map(uuid).collect();
         let delete = async |link: &Link| {

@@ -21,9 +21,11 @@ use super::task::Task;
 /// The `due_by` of a parked job.
 const PARKED: i16 = 9;
 
-/// Groups the first `$2` of some rows in each of the lanes `$1` into the columns of a [`tally`]. The
-/// tenant counts if `$3`. The span of a small group is not worth its two lookups. In lane 0, only a job's
-/// own row names its handler.
+/// Builds a query that groups up to `$2` selected rows per lane in `$1`, and returns the columns
+/// that [`tally`] reads. If `$3` is true, the rows are also grouped by tenant.
+///
+/// The range of sequence numbers costs two lookups, so it is omitted for small groups. Lane 0 has
+/// no handler name, so the name is read from each job's row.
 macro_rules! tallies {
     ($($rows:expr),*) => {
         concat!(
@@ -70,7 +72,7 @@ const OVERDUE: &str = tallies!(
     later!("s.due_by = {WALL_CLOCK} AND s.due_ms <= c.unix_ms")
 );
 const PARKED_JOBS: &str = tallies!(later!("s.due_by = {PARKED}"));
-/// `$4` is the distance of [`Part::Distant`].
+/// Tallies [`Part::Distant`]: jobs that are due more than `$4` ms from now.
 const DISTANT: &str = tallies!(later!("s.due_by = {STEADY_CLOCK} AND s.due_ms > c.steady_ms + $4"));
 const LATER: &str = tallies!(
     later!(
@@ -86,7 +88,8 @@ const DEAD: &str = tallies!(rows!(
     "s.state = (SELECT 6::smallint) AND s.finished_ms IS NOT NULL ORDER BY s.finished_ms DESC"
 ));
 
-/// Steps from each tenant to the next, and from the last tenant to the first of the next priority.
+/// Finds the first queued job of each priority and tenant, with a skip scan over the tenants of
+/// each priority.
 const FRONTS: &str = tallies!(
     "WITH RECURSIVE f(priority, tenant, id) AS (
         SELECT -32769, NULL::text COLLATE \"C\", NULL::uuid
@@ -121,7 +124,8 @@ const ARRIVALS: &str = "
     SELECT u.seq, j.queue, j.enqueued_ms FROM unnest($1::bigint[]) u(seq)
     CROSS JOIN LATERAL (SELECT queue, enqueued_ms FROM meshwork.jobs WHERE seq = u.seq OFFSET 0) j";
 
-/// Lane 0 has the jobs from SQL that no node has given a lane yet.
+/// Lists the lanes. Lane 0 holds jobs that were enqueued through SQL and have not been assigned a
+/// lane yet.
 const LANES: &str = "
     SELECT h.seq, h.name, h.queue,
         (SELECT true FROM meshwork.job_states s WHERE s.state = {QUEUED} AND s.handler + 0 = h.seq
@@ -133,7 +137,7 @@ const LANES: &str = "
         UNION ALL (SELECT seq, name, queue FROM meshwork.handlers WHERE seq > $1 ORDER BY seq LIMIT $2 - 1)
     ) h ORDER BY h.seq";
 
-/// Returns at least one row, and one for each rule.
+/// Returns one row per limit rule, or a single row if there are no rules.
 const BASIS: &str = "
     WITH b AS MATERIALIZED (
         SELECT c.unix_ms, (SELECT min(seq) FROM meshwork.jobs) AS first, (SELECT max(seq) FROM meshwork.jobs) AS last,
@@ -145,7 +149,8 @@ const BASIS: &str = "
         ORDER BY l.scope DESC, l.pattern DESC LIMIT $1
     ) l ON true";
 
-/// Finds the tables by their dependency on the schema, because `pg_class` has no index for that.
+/// Measures the store's size and the age of the oldest open transaction. Tables are found through
+/// `pg_depend`, because `pg_class` has no index by schema.
 const MEASURE: &str = "
     SELECT (
         SELECT sum(pg_total_relation_size(d.objid))::bigint FROM pg_depend d
@@ -191,7 +196,7 @@ fn tally(row: &Row) -> Result<Option<Tally>, RowError> {
     let is_distant = due_by == 1 && due_ms > distant_ms(now);
     let state = state(row.try_get("state")?, row.try_get("runs")?).ok();
     let class = state.and_then(|state| Part::of(state, readiness, due_by == PARKED, is_distant));
-    // A row that somebody has damaged is skipped.
+    // Skip a corrupt row.
     let (Some((part, status)), Ok(queue)) = (class, queue(text("queue")?)) else { return Ok(None) };
     Ok(Some(Tally {
         lane: row.try_get::<_, i32>("handler")?.into(),
@@ -319,7 +324,7 @@ impl Read for ListLanes {
             Ok(Lane {
                 id: row.try_get::<_, i32>(0)?.into(),
                 handler: handler.and_then(|name| HandlerName::new(name).ok()),
-                // The shared lanes have names that no queue can have.
+                // A shared lane's name is not a valid queue name, so it becomes `None`.
                 queue: QueueName::new(row.try_get::<_, &str>(2)?).ok(),
                 has_queued: row.try_get(3)?,
                 has_later: row.try_get(4)?,

@@ -16,7 +16,7 @@ use super::rows::number;
 pub(super) struct Claimant {
     pub(super) node: NodeId,
     pub(super) generation: i64,
-    /// The children get the stamps after this one.
+    /// The children's stamps start at this value plus one.
     pub(super) stamp: i64,
     /// Whether to start the only child. `None` unless `meshwork.insert_claimed` can insert it.
     pub(super) starts: Option<bool>,
@@ -35,13 +35,15 @@ impl Claimant {
         Some(Self { node, generation, stamp: 0, starts, children: step.jobs.len() })
     }
 
-    /// Reserves new stamps, and returns `request`, a JSON object, with this field added.
+    /// Reserves new stamps, and returns the JSON object `request` with `self` added as its `owner`
+    /// field.
     pub(super) fn sign(&mut self, database: &Database, request: &str) -> String {
         self.stamp = database.stamps(self.children).start() - 1;
         format!(r#"{{"owner":{},{}"#, to_json(self), &request[1..])
     }
 
-    /// Has the claims of a call with a lost reply released, unless they are in the `reply` to its repeat.
+    /// Marks the claims of a call whose reply was lost for release, unless the retry's `reply`
+    /// reports them.
     pub(super) fn doubt(&self, database: &Database, reply: Option<&str>) {
         if !matches!(reply.map(serde_json::from_str), Some(Ok(Saved::Claimed(_)))) {
             let stamps = self.stamp + 1..=self.stamp + self.children as i64;

@@ -20,9 +20,9 @@ pub(super) struct Database(Arc<Inner>);
 
 struct Inner {
     options: PostgresOptions,
-    /// The id of the store that was opened. No other is ever written to.
+    /// The id of the store that was opened. A store with another id is never written to.
     id: i64,
-    /// Whether the connection for jobs is open, or why not.
+    /// `Ok` while the jobs connection is open, or else the connection error.
     jobs_link: watch::Sender<StoreResult<()>>,
     state: Mutex<State>,
 }
@@ -31,20 +31,21 @@ pub(super) struct State {
     pub(super) history: History,
     /// Increases when the primary may have moved. Connections from an earlier era are replaced.
     pub(super) era: u64,
-    /// What the last claim returned for the next one, as JSON that only the server reads.
+    /// Opaque JSON that the server returns with each claim, and that is passed back with the next
+    /// claim.
     pub(super) memory: Option<String>,
     /// The stamps of exchanges whose outcome is unknown, and which still have to be undone.
     pub(super) doubts: Vec<(NodeId, RangeInclusive<i64>)>,
-    /// Whether a turn has advanced a serial key since the last claim.
+    /// Whether a turn or a serial chunk has advanced a serial key since the last claim.
     pub(super) has_advanced: bool,
-    /// Whether the last exchange has found mesh-wide limits.
+    /// Whether the last exchange found any mesh-wide limits.
     pub(super) is_limited: bool,
     /// Set if the store serves a node.
     pub(super) listener: Option<Listener>,
     /// Set if the store serves a client.
     pub(super) client: Option<Listener>,
-    /// The stamp of the next registration. It stays the same until one is confirmed, so that an
-    /// unconfirmed one is not mistaken for another process's.
+    /// The stamp of the next registration. It changes only after a registration is confirmed, so
+    /// that a retry does not mistake its own earlier attempt for another process's registration.
     pub(super) registration: i64,
     /// When the server last refused a write for lack of space.
     pub(super) disk_full_at: Option<Instant>,
@@ -89,7 +90,7 @@ impl Database {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the epoch that writes name.
+    /// Returns the last known epoch, which is sent with each write.
     pub(super) fn epoch(&self) -> Option<i64> {
         self.state().history.epoch()
     }

@@ -17,7 +17,7 @@ const ATTEMPTS: &str = "
         WHERE id = $1 AND owner + 0 IS NOT NULL AND replaced_by IS NULL
             AND (state + 0 IN ({SUCCEEDED}, {CANCELLED}) OR state + 0 = {CLAIMED} AND started IS NOT NULL)
     ) a ORDER BY a.token NULLS LAST";
-/// Follows the rule of `StoreTime::ended_from`.
+/// Lists finished jobs by completion time, by the rule of `StoreTime::ended_from`.
 const ENDED: &str = "
     SELECT s.finished_ms, s.id, j.handler, coalesce(j.queue, 'default') FROM (
         SELECT s.id, s.finished_ms FROM meshwork.job_states s

@@ -17,7 +17,7 @@ use super::rows::{millis, number, uuid};
 use super::step::{Step, step};
 use crate::store::limits::{MARKS_KEPT, MARKS_MAX};
 
-/// How far a job has come under one fencing token. The numbers are those of `meshwork.resume`.
+/// The phase that a job has reached under one fencing token. The numbers match `meshwork.resume`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Reached {
     Stored = 0,

@@ -27,14 +27,16 @@ const INSERT: &str = "
         debounce_max => $29::bigint * interval '1 millisecond', metadata => $30::jsonb
     )";
 
-/// The latest time, and the longest delay, that PostgreSQL can hold as such: some thousand years.
+/// The cap on times and delays, a few thousand years, which keeps them within the range of
+/// PostgreSQL's types.
 const LATEST_MS: i64 = 1 << 47;
 
-/// Inserts a job for `affinity` by the connection of a caller, in whose transaction it becomes one. Returns its id:
-/// that of another where one has its unique key, or its own.
+/// Inserts a job for the node `affinity`, as part of the caller's transaction on `client`. Returns
+/// the job's id, or the id of the existing job that holds its unique key.
 ///
 /// # Errors
-/// [`StoreError::Failed`], when the server refuses; the transaction is of no use then, but for a rollback.
+/// Returns [`StoreError::Failed`] if the server rejects the statement. The transaction can then
+/// only be rolled back.
 pub async fn insert(
     client: &impl GenericClient,
     schema: &str,
@@ -85,7 +87,7 @@ pub async fn insert(
     id.map(job_id).map_err(|e| StoreError::Failed(explain(&e)))
 }
 
-/// The jobs that it waits for, of those that must succeed, or of the others.
+/// Returns the ids of the prerequisites whose `must_succeed` flag has the given value.
 fn after(terms: &Terms, must_succeed: bool) -> Vec<Uuid> {
     let of = terms.prerequisites().iter().filter(|it| it.must_succeed == must_succeed);
     of.map(|it| uuid(&it.job)).collect()

@@ -18,10 +18,12 @@ use crate::jobs::batch::{Batch, Tickets};
 use crate::jobs::enqueue::{Accepted, EnqueueError, UntypedEnqueue};
 use crate::request::checks::{checked_job, checked_requests};
 
-/// Inserts a batch as [`insert`] does one job. `place` converts each request, and chooses its affinity.
+/// Like [`insert`], for a batch. `place` converts each request into a job, and chooses its
+/// affinity.
 ///
-/// The statements are pipelined. Only a job with prerequisites waits for the replies to the earlier
-/// ones, because a prerequisite that was a duplicate stands for the job that holds its key.
+/// The statements are pipelined. Only a job with prerequisites waits for the earlier replies,
+/// because a prerequisite that turns out to be a duplicate must be replaced by the holder of its
+/// unique key.
 ///
 /// # Errors
 ///
@@ -39,7 +41,8 @@ pub async fn insert_batch(
     let ids: Vec<JobId> = jobs.iter().map(|(_, job)| job.id).collect();
     let reserved = reserve_keys(client, schema, &jobs).await?;
     for ((_, job), holder) in jobs.iter_mut().zip(reserved) {
-        // The insert then returns the holder even if that finishes first.
+        // Use the holder's id, so that the insert returns the holder even if it finishes in the
+        // meantime.
         job.id = holder.map_or(job.id, job_id);
     }
     let (mut accepted, mut holders) = (Vec::new(), HashMap::<JobId, JobId>::new());
@@ -67,7 +70,8 @@ pub async fn insert_batch(
     Ok(Tickets::new(accepted))
 }
 
-/// Takes the unique keys in an order in which two batches cannot deadlock, and returns their holders.
+/// Reserves the batch's unique keys, and returns their holders. A consistent order prevents
+/// deadlocks between batches.
 async fn reserve_keys(
     client: &impl GenericClient,
     schema: &str,

@@ -1,4 +1,4 @@
-//! Reads the place of a job in its family.
+//! Reads the ancestry of a job.
 
 use meshwork_protocol::store::kin::{Kin, ReadKin};
 use tokio_postgres::Row;

@@ -29,7 +29,8 @@ use super::step::{Step, step};
 use super::task::Task;
 use super::upkeep::{settle_rest, tidy};
 
-/// Selects leases. A node of schema 3 registers no term, but has one in its report.
+/// Selects leases. A node of schema version 3 does not register its lease term, so the term is read
+/// from its report.
 macro_rules! leases {
     ($filter:literal) => {
         concat!(
@@ -46,13 +47,13 @@ macro_rules! leases {
 const LEASE: &str = leases!("WHERE id = $1 AND generation > 0");
 const LEASES: &str = leases!("WHERE NOT reaped ORDER BY id");
 const LOCK_LEASE: &str = "SELECT meshwork.lock_lease($1, true)";
-/// Ends the exchanges of an expired lease that have been running for long. The server cannot commit an exchange
-/// until it has sent the reply, which a frozen node does not read.
+/// Terminates the stalled exchanges of an expired lease. The server cannot commit an exchange until
+/// it has sent the reply, and a frozen node does not read the reply.
 const END_EXCHANGES: &str = "
     SELECT pg_terminate_backend(a.pid) FROM meshwork.lease_holders($1) h(pid) JOIN pg_stat_activity a ON a.pid = h.pid
     WHERE a.wait_event = 'ClientWrite'
         AND EXISTS (SELECT FROM meshwork.nodes n WHERE n.id = $1 AND n.generation = $2 AND n.renewals = $3)";
-/// Locks a lease that is not reaped, and that has `$3` renewals if that is given.
+/// Locks a lease that has not been reaped. Unless `$3` is NULL, the renewal count must equal `$3`.
 const LIVE: &str = "
     SELECT seq FROM meshwork.nodes
     WHERE id = $1 AND generation = $2 AND NOT reaped AND renewals = coalesce($3, renewals) FOR UPDATE";
@@ -70,10 +71,10 @@ const REGISTER: &str = "
         queues = (SELECT q.queues FROM meshwork.set_queues q WHERE q.digest = $4),
         must_drain = false, generation_of_4 = $2, term_ms = $8, renewed_ms = meshwork.unix_ms()
     WHERE seq = $1";
-/// Also records how the lease ended, which tells a shutdown from a crash.
+/// Marks a lease as reaped and records how it ended, to distinguish a shutdown from a crash.
 const END: &str = "
     UPDATE meshwork.nodes SET reaped = true, foretold = coalesce(nullif(foretold, 0), $2) WHERE seq = $1";
-/// Does not wait for a node that froze while it wrote its report.
+/// Deletes a node's report. Skips a locked row, because the node may have frozen while writing it.
 const DELETE_REPORT: &str = "
     DELETE FROM meshwork.node_reports
     WHERE node = (SELECT r.node FROM meshwork.node_reports r WHERE r.node = $1 FOR UPDATE SKIP LOCKED)";
@@ -132,7 +133,7 @@ async fn register(link: &Link, request: &Register, stamp: i64) -> Result<Registe
     let (seq, previous): (i32, u64) = (row.try_get(0)?, unsigned(row.try_get(1)?)?);
     let is_own = row.try_get::<_, Option<i64>>(2)? == Some(stamp);
     let was_rewound: bool = row.try_get(3)?;
-    // After a rewind, the store may not know the caller's last generation.
+    // After losing commits, the store may not know the caller's last generation.
     let is_taken = |over: Generation| previous > over.0 || previous < over.0 && !was_rewound;
     if !is_own && request.over.is_some_and(is_taken) {
         return Err(StoreError::Taken(request.node.clone(), Generation(previous)).into());
@@ -178,7 +179,7 @@ impl Task for Renew {
     }
 }
 
-/// Returns the reply to a renewal, and whether to call `tidy`.
+/// Renews a lease. Returns the reply, and whether the caller should run `tidy`.
 async fn renew(
     session: &mut Session,
     deadline: Instant,
@@ -224,7 +225,8 @@ impl Task for Retire {
     }
 }
 
-/// Ends a lease and releases its jobs, unless it has ended already or has other `renewals`.
+/// Ends a lease and releases its jobs. Does nothing if the lease has already ended, or if its
+/// renewal count differs from `renewals`.
 async fn end(
     session: &mut Session,
     deadline: Instant,

@@ -1,7 +1,8 @@
 //! One open connection, and the ways to send statements on it.
 //!
-//! Invariant: behind a pooler, nothing outlasts a transaction, so consecutive transactions may run in
-//! different server sessions. A direct connection has `LISTEN` and prepares its function calls.
+//! Invariant: behind a pooler, no session state outlives a transaction, so consecutive transactions
+//! may run in different server sessions. Only a direct connection uses `LISTEN` and prepared
+//! statements.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,16 +20,17 @@ use super::rows::RowError;
 use super::schema::in_schema;
 use super::step::{Step, step};
 
-/// A statement that follows a lock has to see what was committed before the lock was granted.
+/// Uses READ COMMITTED, because a statement that follows a lock must see all commits made before
+/// the lock was granted.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-/// Makes plans look up their rows one by one in the indexes, whatever statistics the server has.
+/// Forces the planner to use index lookups, regardless of the server's statistics.
 const BY_INDEX: &str = "
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
     SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_material = off";
 /// Keeps functions from planning their statements again for each call.
 const CACHED_PLANS: &str = "SET LOCAL plan_cache_mode = force_generic_plan";
 
-/// Why an attempt did not succeed.
+/// The error of one attempt at a request.
 #[derive(Debug)]
 pub(super) enum Trouble {
     /// The server reported an error, or the connection broke.
@@ -73,7 +75,8 @@ pub(super) struct Link {
     /// Whether the current attempt has sent a statement that commits.
     pub(super) has_sent_commit: Cell<bool>,
     pub(super) is_in_transaction: Cell<bool>,
-    /// Until when a client needs the notifications of this connection, if it listens.
+    /// The time until which a client needs this connection's notifications, or `None` if no client
+    /// listens.
     pub(super) listens_until: Cell<Option<Instant>>,
     /// The start of a transaction, which is sent together with its first statements.
     begin: Cell<Option<String>>,
@@ -112,8 +115,9 @@ impl Link {
         Ok(link)
     }
 
-    /// A warning is the server's only sign that a commit has not reached the synchronous standbys.
-    /// It comes after the transaction, so it needs a session setting.
+    /// Enables warnings, the server's only indication that a commit has not reached the synchronous
+    /// standbys. That warning is sent after the transaction ends, so the setting must apply to the
+    /// session.
     async fn ask_for_warnings(&self) -> Result<(), Error> {
         if !self.connection.is_pooled {
             return self.connection.client.batch_execute("SET client_min_messages = warning").await;
@@ -198,13 +202,14 @@ impl Link {
         Ok(self.send(std::slice::from_ref(query), true).await?.pop().unwrap_or_default())
     }
 
-    /// Begins a transaction that writes. It is sent with the next statements.
+    /// Begins a write transaction. The `BEGIN` is deferred and sent with the next statements.
     pub(super) fn begin(&self, is_repeat: bool) {
         let wait = self.database.options().busy_wait.as_millis();
         let epoch = self.database.epoch().unwrap_or_default();
         let durable = if is_repeat { ", meshwork.await_durability()" } else { "" };
-        // The limits end the transaction on the server if this process freezes. With the default
-        // lease, a lock is awaited for longer than the server takes to detect a deadlock.
+        // The timeouts make the server end the transaction if this process freezes. With the
+        // default lease term, the lock timeout is longer than the server takes to detect a
+        // deadlock.
         self.begin.set(Some(format!(
             "{BEGIN}; {BY_INDEX}; {CACHED_PLANS}; SET LOCAL statement_timeout = {};
              SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = {wait};
@@ -250,8 +255,8 @@ impl Link {
         Ok(replies.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?)
     }
 
-    /// Handles a message that the server sent by itself. Returns `false` if it reports that a commit
-    /// is not known to have reached the synchronous standbys.
+    /// Handles an asynchronous server message. Returns `false` if the message warns that a commit
+    /// may not have reached the synchronous standbys.
     pub(super) fn receive(&self, message: &AsyncMessage) -> bool {
         match message {
             AsyncMessage::Notice(notice) => notice.routine() != Some("SyncRepWaitForLSN"),
@@ -266,7 +271,8 @@ impl Link {
         }
     }
 
-    /// Handles all messages that have arrived, with the same result as [`Self::receive`].
+    /// Handles all pending server messages. Returns `false` if [`Self::receive`] does for any of
+    /// them.
     pub(super) fn drain(&mut self) -> bool {
         let mut is_replicated = true;
         while let Ok(message) = self.connection.messages.try_recv() {

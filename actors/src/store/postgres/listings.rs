@@ -14,7 +14,8 @@ use super::reads::{Read, progress, state};
 use super::rows::{RowError, Whole, job_id, saturated, unsigned, uuid};
 use super::step::{Step, step};
 
-/// The columns of a [`summary`], of `j`, `s`, the owner `o` and the clock `c`.
+/// The columns that [`summary`] reads. The query must alias the job as `j`, its state as `s`, its
+/// owner as `o` and the clock as `c`.
 macro_rules! summary_columns {
     () => {
         "s.id, j.handler, s.tenant, s.state, s.started IS NOT NULL, s.attempts, j.max_attempts,
@@ -36,7 +37,8 @@ const RECORD: &str = concat!(
      ) e
      WHERE j.id = $1"
 );
-/// Replaces the arguments, which may be large, before a job is encoded.
+/// Reads the options of jobs. The arguments may be large, so they are blanked before each job is
+/// encoded.
 const OPTIONS: &str = r#"
     SELECT (
         SELECT meshwork.whole(s, bare, 0) FROM meshwork.jobs j JOIN meshwork.job_states s ON s.id = j.id,
@@ -53,7 +55,7 @@ const OPTIONS: &str = r#"
 /// The number of columns of a [`summary`].
 pub(super) const SUMMARY: usize = 14;
 
-/// A summary, from column `at` on.
+/// Decodes a job summary, starting at column `at`.
 pub(super) fn summary(row: &Row, at: usize) -> Result<JobSummary, RowError> {
     let state = state(row.try_get(at + 3)?, row.try_get(at + 4)?)?;
     let due_in_ms: i64 = row.try_get(at + 8)?;
@@ -127,7 +129,8 @@ impl Read for ReadOptions {
     }
 }
 
-/// The errors of attempts, as four arrays from column `at` on; null where there are none.
+/// Decodes the attempt errors from four parallel arrays, starting at column `at`. The arrays are
+/// NULL if there are no errors.
 fn errors(row: &Row, at: usize) -> Result<Vec<AttemptError>, RowError> {
     let Some(times) = row.try_get::<_, Option<Vec<i64>>>(at)? else { return Ok(Vec::new()) };
     let (attempts, nodes): (Vec<i32>, Vec<&str>) = (row.try_get(at + 1)?, row.try_get(at + 2)?);

@@ -16,7 +16,8 @@ const MAILBOX: &str = "
         WHERE job = $1 AND source NOT LIKE '{ADOPTED}%' ORDER BY source, id, is_read DESC, seq
     ) m ORDER BY m.is_pending DESC, m.seq LIMIT {LISTED_MAIL_MAX}";
 
-/// Omits the duplicates of a received signal, which no wait gets.
+/// Selects unread signals. Omits duplicates of an already received signal, because they are never
+/// delivered.
 const UNREAD: &str = "
     SELECT m.payload FROM meshwork.mail m
     WHERE m.job = $1 AND m.source = $2 AND NOT m.is_read AND m.payload IS NOT NULL AND NOT EXISTS (

@@ -25,8 +25,8 @@ const SET: &str = "
 const REMOVE: &str = "
     DELETE FROM meshwork.limits WHERE scope = $1 AND pattern = $2 AND (is_default OR NOT $3) RETURNING 1";
 const APPLY: &str = "SELECT meshwork.apply_rule($1::smallint, $2)";
-/// Returns each rule with its totals and its `$1` busiest names, in a row per name. It counts at most `$2`
-/// waiting jobs. The orders are those of the indexes, so that the scans can stop early.
+/// Lists each rule with its totals and its `$1` busiest names, one row per name. Counts at most
+/// `$2` waiting jobs. The sort orders match the indexes, so that the scans can stop early.
 const LIST: &str = r#"
     WITH jobs AS (
         SELECT s.limit_key, s.tenant, s.queue, s.handler, true AS is_held FROM meshwork.job_states s WHERE s.state = {CLAIMED}
@@ -83,7 +83,8 @@ impl Task for SetLimit {
         };
         let set = async |link: &Link| {
             let [changed] = link.run([change()]).await?;
-            // Every node sets its defaults when it starts, which should not hold up the others.
+            // Lock the leases only if the rule changed. Every node sets its defaults at startup,
+            // and that should not block the other nodes.
             if !changed.is_empty() {
                 link.commit(&[step!(LOCK_LEASES), step!(APPLY, scope, pattern), step!(NUDGE)])
                     .await?;

@@ -40,7 +40,8 @@ pub enum ConnectError {
     )]
     #[allow(missing_docs, reason = "named in the message")]
     Older { database: String, found: i32 },
-    /// The tables are an incomplete copy that is empty, or automatic migration is off.
+    /// The tables are an incomplete copy that was not repaired, because the copy is empty or
+    /// automatic migration is off.
     #[error("{database} is an incomplete copy: {reason}; run `meshwork migrate` to repair it")]
     #[allow(missing_docs, reason = "named in the message")]
     Incomplete { database: String, reason: String },
@@ -55,7 +56,7 @@ pub enum ConnectError {
 pub struct Migrated {
     /// The version that the database had, or 0 if it had no schema.
     pub from: usize,
-    /// The version that it has now.
+    /// The current version.
     pub to: usize,
 }
 
@@ -71,11 +72,11 @@ pub async fn migrate(options: &PostgresOptions) -> Result<Migrated, ConnectError
     migrate_to(options, MIGRATIONS).await
 }
 
-/// Does the same as [`migrate`] for a release that has these migrations.
+/// Like [`migrate`], but with the given list of migrations.
 ///
 /// # Errors
 ///
-/// The same as for [`migrate`].
+/// Returns the same errors as [`migrate`].
 pub async fn migrate_to(
     options: &PostgresOptions,
     migrations: &[Migration],
@@ -92,7 +93,8 @@ pub(super) async fn prepare(
     wait: Duration,
 ) -> Result<i64, ConnectError> {
     let (mut migrator, found) = Migrator::connect(options, MIGRATIONS, wait).await?;
-    // Only the operator knows whether the rows of an empty copy are still to come.
+    // Never repair an empty copy automatically: only the operator knows whether its rows are still
+    // to be loaded.
     if let Some(damage) = found.damage.filter(|it| !options.upgrade || *it == Damage::NoRows) {
         let (database, reason) = (options.to_string(), damage.to_string());
         return Err(ConnectError::Incomplete { database, reason });
@@ -240,11 +242,12 @@ impl<'a> Migrator<'a> {
         Ok(found)
     }
 
-    /// Applies the next stage, with `builder` for the statements outside the transaction. Returns
-    /// `false` if another process is migrating.
+    /// Applies the next migration phase, using the connection `builder` for statements that run
+    /// outside the transaction. Returns `false` if another process is migrating.
     async fn apply_stage(&mut self, builder: Option<&Client>) -> Result<bool, Error> {
         self.client.batch_execute(&begin()).await?;
-        // Waiting for the lock would hold a snapshot, for which an index build waits in turn.
+        // Do not wait for the lock. Waiting holds a snapshot, which would block the lock holder's
+        // index build.
         let lock = "SELECT pg_try_advisory_xact_lock({MIGRATION_LOCK})";
         let is_alone: bool = self.row(lock).await?.try_get(0)?;
         let version = if is_alone { self.read().await?.version } else { usize::MAX };
@@ -269,7 +272,7 @@ impl<'a> Migrator<'a> {
         if self.row(&format!("SELECT {}", index.is_built())).await?.try_get::<_, bool>(0)? {
             return Ok(());
         }
-        // This also ends the last query's portal, and with it the snapshot.
+        // This query also closes the previous query's portal, which releases its snapshot.
         self.report_blockers(index).await?;
         for statement in index.build() {
             let statement = in_schema(&statement, self.options.schema());

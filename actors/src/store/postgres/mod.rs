@@ -3,10 +3,10 @@
 //! It owns up to four connections. It receives every store request, sends only replies, and never
 //! blocks a thread. If it dies, the requests that it has already received still complete.
 //!
-//! Requests that arrive while a connection is busy are batched. Everything that concerns running
-//! jobs travels in one function call per batch (see `exchange`). Leases share another connection with
-//! short requests only, and large inserts and slow reads have the third. The turns of actors have
-//! the fourth. All times come from the server, so node clocks do not matter.
+//! Requests that arrive while a connection is busy are batched. The first connection carries all
+//! requests about running jobs, in one function call per batch (see `exchange`). The second carries
+//! leases and short requests, the third large inserts and slow reads, and the fourth the turns of
+//! actors. All times come from the server, so node clocks do not matter.
 //!
 //! Users' transactions only add rows and never lock existing ones, so they cannot block claims,
 //! leases, job starts or completions.
@@ -164,7 +164,8 @@ impl PostgresStore {
         Ok(Self { database: Database::new(options, id), queues: RequestQueues::default() })
     }
 
-    /// Makes this the store of `node`, and returns its notices about jobs that SQL has enqueued.
+    /// Attaches the store to `node`, and returns the stream of notices about jobs that are enqueued
+    /// through SQL.
     ///
     /// The store of a node keeps two connections open, and renews the lease only while it has both.
     pub fn notices(&self, node: &NodeId) -> Notices {
@@ -173,7 +174,8 @@ impl PostgresStore {
         notices
     }
 
-    /// Makes this the store of the client `name`, and returns the hints that answer its watches.
+    /// Attaches the store to the client `name`, and returns the stream of hints for that client's
+    /// watches.
     pub fn client_notices(&self, name: &NodeId) -> Notices {
         let (sender, notices) = Notices::new();
         self.database.state().client = Some(Listener::new(name.clone(), sender));
@@ -215,7 +217,7 @@ impl Actor for PostgresStore {
     }
 }
 
-/// A request that knows its queue.
+/// A request that can add itself to the appropriate request queue.
 trait Operation: Request + Sized {
     fn enter(queues: &RequestQueues, asked: Pending<Self>);
 }
@@ -249,7 +251,7 @@ impl Operation for ClaimAndReport {
     }
 }
 
-/// A plain claim is one whose report is dropped.
+/// Runs as a [`ClaimAndReport`], and discards the report.
 impl Operation for ClaimDue {
     fn enter(queues: &RequestQueues, Pending { request, deadline, caller }: Pending<Self>) {
         let (sender, claimed) = oneshot::channel();
@@ -263,7 +265,8 @@ impl Operation for ClaimDue {
     }
 }
 
-/// Both requests enter the queue in one turn, so they share an exchange unless that is full.
+/// Both requests are queued without yielding in between, so they share an exchange unless it is
+/// full.
 impl Operation for FinishAndClaim {
     fn enter(queues: &RequestQueues, Pending { request, deadline, caller }: Pending<Self>) {
         let ((of_finish, finished), (of_claim, claimed)) = (oneshot::channel(), oneshot::channel());
@@ -326,9 +329,9 @@ tasks! {
     Bulk, Write: ClaimCensus, WriteCensus, ReadBasis, ListLanes, ScanJobs, SampleJobs, SampleArrivals;
     Bulk, Write: FindStuck, ListKeys, ReadActors;
     Bulk, Write: ReadStepTimes, ReadTies, FindBusySteps, FindCompensated;
-    // These follow the changes that the node sent before them.
+    // These requests must be ordered after the job changes that the node sent earlier.
     Jobs, Write: Route, Cancel, NoteProgress, SetPaused, SetLimit, Retire;
-    // A report never delays a renewal, and does not keep the bulk connection open.
+    // On this connection, a report neither delays a renewal nor keeps the bulk connection open.
     Jobs, Write: ReadClock, WriteReport, RequestDrain;
     // Behind a slow listing, these reads would time out and make the overview report an outage.
     Jobs, Write: ListNodes, ListCrashed;
@@ -337,7 +340,7 @@ tasks! {
     // A client listens on the connection that has sent its watches.
     Leases, Write: SendHints;
     Jobs, Write: SwapParcels;
-    // An attempt reads its output on the connection that started it, as it does its steps.
+    // Like steps, an attempt's output is read on the connection that started the attempt.
     Jobs, Write: AppendOutput, ReadOutput;
     Leases, Write: ReadOutputEnds, ReadRevisions;
     Leases, Write: Identify, Register, LeaseOf, Leases, Reap, Foretell;

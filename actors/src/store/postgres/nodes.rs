@@ -38,7 +38,8 @@ const CRASHED: &str = "
     SELECT id FROM (SELECT * FROM meshwork.nodes WHERE departed_ms > (SELECT meshwork.unix_ms() - $2) OFFSET 0) n
     WHERE foretold <> $1 AND abs(renewed_ms - (SELECT meshwork.unix_ms())) < $2 ORDER BY id";
 const ALLOW_SCANS: &str = "SELECT set_config('enable_seqscan', 'on', true)";
-/// One snapshot covers all references, because a new row can copy its node from an old one.
+/// Deletes departed nodes that nothing refers to. All references are checked in one snapshot,
+/// because a new row can copy its node from an old row.
 const FORGET: &str = "
     WITH forgotten AS (
         DELETE FROM meshwork.nodes n

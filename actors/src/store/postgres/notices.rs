@@ -27,7 +27,8 @@ impl Listener {
         Self { node, notices, announced_at: None }
     }
 
-    /// Sends a notice, unless so many are unread that another adds nothing.
+    /// Sends a notice, or drops it if the channel is full, since the unread notices already wake
+    /// the receiver.
     pub(super) fn send(&self, notice: Notice) {
         let _ = self.notices.try_send(notice);
     }
@@ -40,7 +41,8 @@ impl Listener {
         self.send(notice);
     }
 
-    /// Returns `true` if jobs may be arriving unannounced, so that their nodes do not know of them.
+    /// Returns `true` shortly after an announcement. Further jobs may arrive unannounced in that
+    /// window, so their nodes may not know about them.
     pub(super) fn is_in_window(&self) -> bool {
         self.announced_at.is_some_and(|at| at.elapsed() < ANNOUNCE_EVERY + ANNOUNCE_EVERY / 10)
     }
@@ -52,8 +54,15 @@ pub(super) fn mail(text: &str) -> Option<Notice> {
     Some(Notice::Mail { job: job.parse().ok()?, source: Source(source.into()).digest() })
 }
 
-/// Parses `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket in an announcement, `OWNER mail JOB SOURCE`,
-/// `RECEIVER hint SENDER HINT`, or `AFFINITY message TENANT ADDRESS`.
+/// Parses a notification, which has one of these forms:
+///
+/// - `AFFINITY PRIORITY MILLISECONDS`, followed by a ticket if it is an announcement
+///
+/// - `OWNER mail JOB SOURCE`
+///
+/// - `RECEIVER hint SENDER HINT`
+///
+/// - `AFFINITY message TENANT ADDRESS`
 fn notice(payload: &str, me: &NodeId) -> Option<Notice> {
     let (affinity, rest) = payload.split_once(' ')?;
     if let Some(text) = rest.strip_prefix("mail ") {

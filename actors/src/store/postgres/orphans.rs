@@ -37,8 +37,8 @@ const REQUEUE: &str = "
         u(id, state, crashes, lapses, uncounted, error, begun, cause, suspect)
     CROSS JOIN meshwork.clock() c
     WHERE s.id = u.id";
-/// Ends the handlers' transactions of these jobs, which it finds by their locks. Their process may be frozen, while
-/// others wait for the rows that they have written.
+/// Terminates the handler transactions that hold the attempt locks `$1`. The handlers' process may
+/// be frozen while other sessions wait for the rows that it has written.
 const END_TRANSACTIONS: &str =
     "SELECT pg_terminate_backend(pid) FROM meshwork.attempt_holders($1) pid";
 const NOTE_ORPHANS: &str = "

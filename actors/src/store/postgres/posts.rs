@@ -1,4 +1,4 @@
-//! Sends concurrent steps, signals and turns in one round trip.
+//! Sends concurrent steps, signals and serial chunks in one round trip.
 
 use std::borrow::Cow;
 use std::convert::identity;
@@ -28,12 +28,12 @@ use super::step::step;
 pub(super) const POST: &str = "SELECT meshwork.post($1, $2, $3)";
 const POST_STEPS: &str = "SELECT meshwork.post_steps($1, $2, $3)";
 
-/// The assumed size of the steps of one job, in the units of a commit.
+/// The assumed size of one job's steps, in the units that limit the size of a batch.
 const STEPS_UNITS: usize = 128;
 
 /// A request to `meshwork.post` as JSON, and the function that answers its caller.
 pub(super) struct Post {
-    /// The cheapest call that can execute it.
+    /// The cheapest SQL function call that can execute the request.
     call: &'static str,
     /// Limits how many large responses share a round trip.
     response_units: usize,
@@ -54,7 +54,8 @@ struct StepRow<'a> {
     awaits: Option<String>,
     room: Option<usize>,
     renews_attempts: bool,
-    /// Asks to be told of a cancellation, which nodes of schema version 3 do not expect.
+    /// Makes the reply report a cancellation. This is opt-in, because nodes of schema version 3 do
+    /// not expect that reply.
     stops: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
@@ -72,7 +73,7 @@ pub(super) fn read_reply<T: DeserializeOwned>(json: &str) -> StoreResult<T> {
 }
 
 impl Post {
-    /// `convert` makes the response of the JSON reply.
+    /// Creates a request. `convert` turns the decoded JSON reply into the response.
     fn new<R: Request, T: DeserializeOwned + 'static>(
         json: String,
         asked: Pending<R>,
@@ -96,7 +97,7 @@ impl Post {
         }
     }
 
-    /// Returns the size of the request, in the units of a commit.
+    /// Returns the size of the request, in the units that limit the size of a batch.
     pub(super) fn units(&self) -> usize {
         1 + self.response_units + self.json.len() / 1_024
     }
@@ -295,7 +296,7 @@ pub(super) async fn send_posts(session: &mut Session, posts: Vec<Post>, lock_wai
                     (post.answer)(Ok(reply.unwrap_or_default()));
                 }
             }
-            // The fault may lie with one request, which must not fail the others.
+            // One bad request must not fail the others, so retry each separately.
             Err(StoreError::Unusable(_)) if batch.len() > 1 => {
                 batches.extend(batch.into_iter().rev().map(|post| vec![post]));
             }

@@ -52,8 +52,9 @@ const UNSERVED: &str = "
         SELECT FROM meshwork.handlers_of_sets s WHERE s.digest = ANY ($1::bigint[]) AND s.handler = h.seq
             AND NOT EXISTS (SELECT FROM meshwork.set_queues q WHERE q.digest = s.digest)
     ) GROUP BY h.name ORDER BY h.name";
-/// Counts the waiting jobs of each lane. Only in a shared lane does it have to read their queues.
-/// Lane 0 has the jobs from SQL that no node has given a lane yet.
+/// Counts the waiting jobs of each queue, lane by lane. The jobs' own queue names are read only in
+/// shared lanes and in lane 0, which holds jobs that were enqueued through SQL and have no lane
+/// yet.
 const QUEUES: &str = "
     SELECT queue, sum(waiting)::bigint, max(since_ms) FROM (
         SELECT h.queue, (
@@ -71,7 +72,8 @@ const QUEUES: &str = "
         UNION ALL SELECT queue, 0, since_ms FROM meshwork.paused
     ) queues
     GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue";
-/// The queues of lane 0 and of shared lanes have no row in `handlers`. Only the latter need all jobs read.
+/// Checks whether the queue `$1` has been used. Queues in lane 0 or in a shared lane have no row in
+/// `handlers`, so their jobs are searched. Only shared lanes require a scan of all jobs.
 const WAS_QUEUE_USED: &str = "
     SELECT CASE
         WHEN $1::text = 'default' OR EXISTS (SELECT FROM meshwork.handlers h WHERE h.queue = $1) THEN true
@@ -103,7 +105,8 @@ async fn read(session: &mut Session, deadline: Instant, query: &Step<'_>) -> Sto
     session.run(&mut Tries::new(Access::Read, deadline), read).await
 }
 
-/// Returns how long the server may take. It gives up first, so that the connection stays usable.
+/// Returns the server-side timeout for `deadline`. The server times out before the client does, so
+/// that the connection stays usable.
 pub(super) fn server_limit(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now()) * 9 / 10
 }
@@ -172,7 +175,8 @@ impl Read for ClaimsOf {
     }
 }
 
-/// Callers wait for this read, and planning it costs more than running it, so it is a function.
+/// Uses a SQL function for its cached plan: callers wait for this read, and planning it costs more
+/// than running it.
 impl Task for Lookup {
     async fn run(&self, session: &mut Session, deadline: Instant) -> StoreResult<Vec<JobRow>> {
         let look_up = async |link: &Link, _: bool| {
@@ -197,12 +201,13 @@ fn job(row: &Row) -> Result<JobRow, RowError> {
     Ok(JobRow { id: job_id(row.try_get(0)?), state, attempts, recorded, last_error, progress })
 }
 
-/// How far a job is; nothing, where somebody else has written there.
+/// Decodes a job's progress. Returns `None` if it is unset, or if another program wrote an invalid
+/// value.
 pub(super) fn progress(row: &Row, at: usize) -> Result<Option<Progress>, RowError> {
     Ok(row.try_get::<_, Option<&str>>(at)?.and_then(Progress::parse))
 }
 
-/// The state of a row: what is claimed and has started runs.
+/// Decodes a job's state. A claimed job that has started is `Running`.
 pub(super) fn state(number: i16, has_started: bool) -> Result<JobState, RowError> {
     let state = u8::try_from(number).ok().and_then(JobState::from_number);
     match state.ok_or_else(|| {
@@ -263,7 +268,7 @@ impl Read for HandlersOf {
         let queues = queues.flatten().into_iter().flatten().map(QueueName::new);
         let queues = queues.map(|queue| queue.map(unless_default)).collect::<Result<_, _>>()?;
         let set = HandlerSet::new(names).unwrap_or_default().in_queues(queues);
-        // What another program made of the rows is no set that a node registered.
+        // The digest differs if another program changed the rows. No node registered such a set.
         Ok((set.digest() == self.digest).then_some(set))
     }
 }

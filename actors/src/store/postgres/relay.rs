@@ -1,7 +1,7 @@
 //! Sends hints as notifications, and stores and takes parcels.
 //!
-//! Nodes share one channel. Each client has a channel of its own name, so that a frozen client is sent
-//! too little to fill its socket and hold up the server's queue of notifications.
+//! Nodes share one channel, and each client has a channel named after it. A frozen client thus
+//! receives too few notifications to fill its socket and block the server's notification queue.
 
 use actix_rt::time::Instant;
 use meshwork_protocol::hint::{Hint, is_client};

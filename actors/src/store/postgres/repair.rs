@@ -1,4 +1,4 @@
-//! Recognizes tables that were copied incompletely, and has the script that repairs them.
+//! Detects and repairs an incomplete copy of the store's tables.
 
 use tokio_postgres::{Client, Error};
 
@@ -7,7 +7,8 @@ use super::schema::in_schema;
 /// The repair of every [`Damage`], which runs in one transaction.
 pub(super) const REPAIR: &str = include_str!("schema/repair.sql");
 
-/// Only these sequences have an index on their column. A copy loses the positions of all or none.
+/// Checks only the sequences whose column is indexed. That is enough, because a copy loses the
+/// positions of either all sequences or none.
 const LAGGING_SEQUENCES: &str = "
     SELECT EXISTS (
         SELECT FROM (VALUES
@@ -19,7 +20,7 @@ const LAGGING_SEQUENCES: &str = "
             THEN highest > coalesce(pg_sequence_last_value(name::regclass), 0) END
     )";
 
-/// What a copy of a store lacks.
+/// The way in which a copy of a store is incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Damage {
     #[error("its table `store` is empty, as after `pg_dump --schema-only` or TRUNCATE")]

@@ -1,7 +1,8 @@
 //! Requeues dead and cancelled jobs, and finds the jobs that were cancelled because of them.
 //!
-//! A replay does not lock the prerequisites that it reads. It resets the links to the unfinished
-//! ones as if the job were new, and `settle` then handles any that have finished meanwhile.
+//! A manual retry does not lock the prerequisites that it reads. It resets the dependency edges to
+//! unfinished prerequisites as if the job were new. `settle` then handles any prerequisite that has
+//! finished in the meantime.
 
 use std::collections::HashSet;
 
@@ -25,9 +26,12 @@ use super::upkeep::{catch_up, followed, tidy};
 const LOCK: &str = "
     SELECT s.id FROM meshwork.job_states s
     WHERE s.id = ANY ((SELECT meshwork.with_bursts($1))::uuid[]) AND s.state + 0 IN ({DEAD}, {CANCELLED}) FOR NO KEY UPDATE";
-/// A link without a job counts as missing, unless that job had succeeded when it was named or deleted.
-/// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
-/// cancelled by a prerequisite (cause 3), but has no link that could have cancelled it.
+/// Reads the candidates for a manual retry, with their prerequisites.
+///
+/// A prerequisite counts as missing if its dependency edge points to no job, unless it had
+/// succeeded when the edge was created or when it was deleted. Older versions keep no edge to a
+/// missing prerequisite. So a prerequisite also counts as missing if the job was cancelled by one
+/// (cause 3), but has no edge that could have caused that.
 const CANDIDATES: &str = "
     SELECT s.id, s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT o.id FROM meshwork.job_states o
@@ -57,8 +61,8 @@ const CLOSE_LINKS: &str =
 const OPEN_LINKS: &str = "
     UPDATE meshwork.prerequisites p SET has_ended = false, is_noted = false
     FROM unnest($1, $2) u(job, nth) WHERE p.job = ANY (ARRAY[u.job]) AND p.nth = ANY (ARRAY[u.nth])";
-/// A job with a serial key goes behind the others until it is settled. A job that was cancelled because of
-/// its prerequisite keeps a start time that is still ahead.
+/// Requeues jobs. A job with a serial key is flagged `BEHIND` until it is settled. A job that was
+/// cancelled because of a prerequisite keeps its start time if that is still in the future.
 const REVIVE: &str = "
     UPDATE meshwork.job_states s SET
         (state, due_by, due_ms) = (
@@ -123,10 +127,10 @@ fn plan(candidates: &[Row]) -> Result<Plan, RowError> {
     candidates.iter().map(candidate).collect::<Result<_, _>>().map(replay::plan)
 }
 
-/// Locks those of `jobs` that are dead or cancelled, and decides about them.
+/// Locks the dead and cancelled jobs among `jobs`, and plans their manual retry.
 pub(super) async fn lock_and_plan(link: &Link, jobs: &[Uuid]) -> Result<Plan, Trouble> {
     let [locked, mut candidates] = link.run([step!(LOCK, jobs), step!(CANDIDATES, jobs)]).await?;
-    // A job that died after the lock statement is left out.
+    // Skip jobs that died after the lock statement, since they are not locked.
     let locked = locked.iter().map(|row| row.try_get(0));
     let locked = locked.collect::<Result<HashSet<Uuid>, _>>()?;
     candidates.retain(|row| row.try_get(0).is_ok_and(|job: Uuid| locked.contains(&job)));

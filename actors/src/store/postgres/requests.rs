@@ -38,7 +38,7 @@ pub(super) trait Waits {
 /// A caller that waits for a queue to close.
 pub(super) type Closer = OneshotSender<()>;
 
-/// What the server of a queue does next.
+/// The next batch for a queue's worker to execute.
 pub(super) struct Next<T> {
     pub(super) batch: Vec<T>,
     /// Set if this is the last batch.

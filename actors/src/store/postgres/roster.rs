@@ -11,7 +11,7 @@ use super::reads::Read;
 use super::rows::{RowError, job_id, list, unsigned};
 use super::step::{Step, step};
 
-/// Steps from each serial key to the next, however many jobs it has.
+/// Lists keys with a skip scan, so the cost does not depend on the number of jobs per serial key.
 const KEYS: &str = r#"
     WITH RECURSIVE k(tenant, key, is_message, next, nth) AS (
         SELECT $1 COLLATE "C", NULL::text COLLATE "C", false, $2 COLLATE "C", 0
@@ -25,7 +25,8 @@ const KEYS: &str = r#"
         SELECT a.tenant, a.key, true FROM meshwork.states a WHERE (a.tenant, a.key) >= ($1, $2) ORDER BY a.tenant, a.key LIMIT $3
     )"#;
 
-/// `octet_length` does not fetch a large record, so those beyond the limit cost nothing.
+/// Reads actors until their records exceed `$4` bytes. `octet_length` does not fetch a large value,
+/// so records beyond the limit cost nothing.
 const ACTORS: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT a.version, a.record, m.*, t.* FROM c CROSS JOIN (

@@ -18,7 +18,8 @@ use uuid::Uuid;
 /// Why a row cannot be decoded, which happens only if another program has changed it.
 pub(super) type RowError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Converts a number for a comparison. One that is too large matches no row.
+/// Converts a number for use in a comparison. An out-of-range number becomes -1, which matches no
+/// row.
 pub(super) fn number(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(-1)
 }
@@ -130,7 +131,8 @@ impl<'a> Whole<'a> {
         Ok(Self { id: rest.next()?, rest })
     }
 
-    /// Decodes the job. `claimed_in` is the generation whose claim returned it, and may have started it.
+    /// Decodes the job. If a claim returned the job, `claimed_in` is the claiming generation, which
+    /// may also have started it.
     pub(super) fn job(&self, claimed_in: Option<Generation>) -> Result<ClaimedJob, RowError> {
         let mut fields = self.rest;
         let token = FencingToken(unsigned(fields.next()?)?);

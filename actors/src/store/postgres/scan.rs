@@ -4,18 +4,18 @@
 //! | parameters | meaning |
 //! |---|---|
 //! | `$1` to `$3` | the limits on entries, bytes and jobs |
-//! | `$4` to `$8` | the place: lane, rank, tenant, due time and seq |
+//! | `$4` to `$8` | the cursor: lane, rank, tenant, due time and seq |
 //! | `$9`, `$10` | the states and the statuses, as bits |
 //! | `$11` to `$15` | handler, queue, tenant, key and node |
 //! | `$16`, `$17` | the times of acceptance |
 //! | `$18`, `$19` | patterns for the error and the arguments |
 //! | `$20`, `$21` | the horizon, and whether to return previews |
 //! | `$22` | a pattern for the part of an error that may be searched |
-//! | `$23` | the time after which a step excludes its job |
-//! | `$24`, `$25` | the least delay of a halted flow if only those match, and the version |
+//! | `$23` | a cutoff time; jobs with a later step are excluded |
+//! | `$24`, `$25` | the minimum delay (set to match only halted flows), and the flow version |
 //! | `$26` to `$28` | the unique key, and the key and value of metadata |
 //! | `$29`, `$30` | the reasons, one per line, and the source of a `WaitFilter` |
-//! | `$31` to `$35` | the interval of a `During`, and its three facts |
+//! | `$31` to `$35` | the interval of a `During`, and its three flags |
 
 use meshwork_protocol::id::{HandlerName, NodeId, QueueName, Tenant};
 use meshwork_protocol::job::JobState;
@@ -69,9 +69,11 @@ macro_rules! hit_columns {
     };
 }
 
-/// Filters the entries of `$tables`, which are `s` and `j` in the order of the index. The window keeps
-/// running totals without reading ahead, so the statement ends as soon as it has `$3` rows. Besides the
-/// matches it returns the entry at which a limit is reached. `octet_length` does not read a long value.
+/// Builds a query that filters the rows of `$tables`, which must yield `s` and `j` in index order.
+///
+/// The window keeps running totals without reading ahead, so the query ends as soon as it has `$3`
+/// rows. Besides the matches, it returns the entry at which a limit was reached. `octet_length`
+/// does not fetch a long value.
 macro_rules! scan {
     ($seq:literal, $lane:literal, $rank:literal, $tables:expr) => {
         concat!(
@@ -124,17 +126,19 @@ macro_rules! scan {
     };
 }
 
-/// Joins the jobs to the states that `$states` selects. `OFFSET 0` fixes the outer table, which stale
-/// statistics could swap.
+/// Joins `jobs` to the `job_states` rows that `$states` selects. `OFFSET 0` pins the join order,
+/// which stale statistics could reverse.
 macro_rules! by_state {
     ($($states:expr),*) => {
         concat!($($states),*, " LEFT JOIN LATERAL (SELECT * FROM meshwork.jobs WHERE id = s.id OFFSET 0) j ON true")
     };
 }
 
-/// Selects `$states` for each of up to 64 lanes that can hold the handler and the queue. A row of nulls
-/// follows the last of 64. Lane 0 has the jobs from SQL that are about to get another lane, so it is read first, and
-/// has the highest number in a place.
+/// Runs `$states` for each of up to 64 lanes that match the handler and queue filters. A row of
+/// nulls follows the 64th lane.
+///
+/// Lane 0 holds jobs that were enqueued through SQL and are about to move to another lane. It is
+/// therefore read first, and has the highest lane number in a cursor.
 macro_rules! by_lane {
     ($states:literal) => {
         by_state!(
@@ -184,8 +188,8 @@ const HELD: &str = scan!(
         "(SELECT * FROM meshwork.job_states WHERE state = {CLAIMED} AND seq < $8 ORDER BY seq DESC LIMIT $1) s"
     )
 );
-/// Reads only the ranges of due jobs (bit 0 of `$10`) or of scheduled ones (bit 1). A parked job is due
-/// at any time, and one that waits for others at none.
+/// Reads only the index ranges of due jobs (bit 0 of `$10`) or of scheduled jobs (bit 1). A parked
+/// job always counts as due, and a job that waits for other jobs never does.
 const LATER: &str = scan!(
     "s.seq",
     "h.seq",
@@ -229,8 +233,9 @@ const QUEUED: &str = scan!(
         )"
     )
 );
-/// Steps from one pair of a handler and a tenant to the next. A pair without the key yields its first job,
-/// which does not match but carries the place. The tenant of that place has both names.
+/// Finds a unique key with a skip scan over (handler, tenant) pairs. A pair without the key yields
+/// its first job, which does not match but advances the cursor. The cursor's tenant field holds
+/// both names.
 const KEYED: &str = scan!(
     "s.seq",
     "0",
@@ -255,7 +260,7 @@ const KEYED: &str = scan!(
     )
 );
 
-/// Describes the jobs whose `id` is in `$ids`, which is `u`.
+/// Builds a query that describes the jobs in `$ids`, a table with the alias `u` and a column `id`.
 macro_rules! describe {
     ($ids:literal, $order:literal) => {
         concat!(
@@ -286,7 +291,7 @@ const DEPENDANTS: &str = describe!(
     "s.seq"
 );
 
-/// Reads a hit from column `at` on.
+/// Decodes a hit, starting at column `at`.
 fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
     let (due_in_ms, rest): (i64, _) = (row.try_get(at + 8)?, at + SUMMARY);
     let readiness = match row.try_get::<_, i16>(rest + 1)? {
@@ -306,7 +311,7 @@ fn hit(row: &Row, at: usize) -> Result<Hit, RowError> {
     })
 }
 
-/// Returns one bit for each of `flags`, the first one lowest.
+/// Packs `flags` into a bit mask, with the first flag in the lowest bit.
 fn bits<const N: usize>(flags: [bool; N]) -> i32 {
     flags.into_iter().rev().fold(0, |bits, is_set| bits << 1 | i32::from(is_set))
 }
@@ -390,7 +395,8 @@ impl Read for Scan {
             }
             match row.try_get::<_, bool>(0)?.then(|| hit(row, 6)).transpose() {
                 Ok(hit) => scanned.hits.extend(hit.map(|hit| (place, hit))),
-                // A claim reports each that it meets, and sets it aside.
+                // Only skip the unreadable row here. A claim that encounters it reports it and sets
+                // it aside.
                 Err(error) => tracing::warn!(
                     place = place.seq,
                     error,

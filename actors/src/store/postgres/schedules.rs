@@ -15,7 +15,8 @@ use super::step::{Step, step};
 use super::task::Task;
 use crate::store::limits::KEY_LOCK_WAIT;
 
-/// Returns at least one row. If nothing was edited and no key is named, it reads no schedule.
+/// Reads all schedules if the edition differs from `$1`, and otherwise only those with the keys
+/// `$2`. Always returns at least one row.
 const READ: &str = "
     SELECT c.unix_ms, e.edition, s.key, s.version, s.record
     FROM meshwork.clock() c CROSS JOIN meshwork.schedule_edition e LEFT JOIN LATERAL (
@@ -29,10 +30,10 @@ const REPLACE: &str = "
 const REMOVE: &str = "DELETE FROM meshwork.schedules WHERE key = $1 AND version = $2 RETURNING 1";
 const HAS_VERSION: &str = "SELECT 1 FROM meshwork.schedules WHERE key = $1 AND version = $2";
 const EDIT: &str = "UPDATE meshwork.schedule_edition SET edition = $1 WHERE one";
-/// An application's transaction may hold the job's unique key. The scheduler then goes on with the
-/// other schedules, and tries this one again later.
+/// Shortens the lock timeout, because an application's transaction may hold the job's unique key.
+/// The scheduler then continues with the other schedules, and retries this one later.
 const HURRY: &str = "SELECT set_config('lock_timeout', $1, true)";
-/// Leaves an empty transaction for the commit that ends every task.
+/// Rolls back and opens an empty transaction, because every task ends with a commit.
 const UNDO: &str = "ROLLBACK AND CHAIN";
 
 impl Read for ReadSchedules {

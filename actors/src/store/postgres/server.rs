@@ -59,7 +59,8 @@ const CONNECTIONS: &str = "
 const RECEIVERS: &str = "
     SELECT r.application_name, a.datid IS NULL FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)";
 
-/// Finds what holds back vacuum in this database. `xact_start` is null for other roles' sessions.
+/// Finds the snapshots that hold back vacuum in this database. `xact_start` is null for other
+/// roles' sessions.
 const SNAPSHOTS: &str = "
     SELECT 'process ' || pid, greatest(age(backend_xmin), age(backend_xid)),
         coalesce(extract(epoch FROM now() - xact_start), 0)::bigint
@@ -101,11 +102,11 @@ pub struct ServerFacts {
     pub store_id: Option<StoreId>,
     /// Whether the role may create the store's tables, and the schema if it is missing.
     pub may_create: bool,
-    /// What other sessions are doing, or `None` if the role may not read the statistics views.
+    /// The activity of other sessions, or `None` if the role may not read the statistics views.
     pub activity: Option<Activity>,
 }
 
-/// What the other sessions of a server are doing.
+/// The connections, standbys and snapshots of a server's other sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
     /// How many more connections the role can open.
@@ -125,7 +126,7 @@ pub struct Activity {
 /// A snapshot or transaction that keeps vacuum from removing the rows that it may still see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// What holds it, such as `process 4711`.
+    /// The holder of the snapshot, such as `process 4711`.
     pub holder: String,
     /// How many writing transactions have begun since it was taken.
     pub transactions: i32,
@@ -138,7 +139,7 @@ impl ServerFacts {
     ///
     /// # Errors
     ///
-    /// Returns why the server did not answer within `busy_wait`.
+    /// Returns a message if the server fails or does not respond within `busy_wait`.
     pub async fn ask(options: &PostgresOptions) -> Result<Self, String> {
         let asked = timeout(options.busy_wait, async {
             let connection = connect(options).await.map_err(|it| it.reason)?;

@@ -48,7 +48,7 @@ impl Role {
     }
 }
 
-/// What a request does to the database.
+/// The kind of access that a request makes, which decides whether it can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
@@ -58,7 +58,7 @@ pub(super) enum Access {
     Once,
 }
 
-/// The attempts at one request.
+/// The retry state of one request.
 pub(super) struct Tries {
     access: Access,
     pub(super) deadline: Instant,
@@ -89,8 +89,8 @@ pub(super) struct Session {
     /// The last failure, and the end of the backoff after it.
     outage: Option<(StoreError, Instant)>,
     has_warned: bool,
-    /// Where the next step of pruning continues in each state. From the start of the index, it would
-    /// pass every entry that was deleted since the last vacuum, which is rare on a large table.
+    /// The pruning cursor of each job state. Without it, each batch would scan all index entries
+    /// deleted since the last vacuum, and a large table is rarely vacuumed.
     pub(super) pruned_ms: HashMap<i16, i64>,
 }
 
@@ -170,7 +170,8 @@ impl Session {
                 match received {
                     Ok(Some(message)) => drop(link.receive(&message)),
                     Ok(None) => self.disconnect(self.database.failed("the connection was closed")),
-                    // Each notification wakes every listening session, so an idle client ends its own.
+                    // Each notification wakes every listening session, so an idle client closes its
+                    // connection.
                     Err(_) => self.link = None,
                 }
             } else if stays_open {
@@ -208,7 +209,8 @@ impl Session {
             let prepared = timeout_at(tries.deadline, self.prepare(tries.access)).await;
             let Err(trouble) = prepared.unwrap_or(Err(Trouble::Timeout)) else { break };
             if let Some(link) = &self.link {
-                // Only the store's own bookkeeping was sent.
+                // Only the store's bookkeeping was sent, so the request itself cannot have
+                // committed.
                 link.has_sent_commit.set(false);
             }
             self.recover(trouble, tries).await?;
@@ -242,7 +244,7 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the rest of the store whether this connection is open, and whether it is a direct one.
+    /// Publishes whether this connection is open, and whether it is direct or pooled.
     fn publish(&self, is_direct: StoreResult<bool>) {
         match (self.role, &self.database.state().listener) {
             (Role::Jobs, Some(_)) => {
@@ -297,7 +299,8 @@ impl Session {
             let has_sent_commit = self.link.as_ref().is_some_and(|link| link.has_sent_commit.get());
             tries.is_in_doubt |= is_unanswered && has_sent_commit && tries.access != Access::Read;
             if let Some(link) = self.link.take().filter(|_| has_timed_out) {
-                // Otherwise the server would go on, or wait for a standby, without a client.
+                // Cancel the statement, or the server would keep running it or waiting for a
+                // standby.
                 actix_rt::spawn(async move { link.connection.canceller.cancel().await });
             }
             self.warn(&error);
@@ -320,7 +323,7 @@ impl Session {
             }
         }
         if tries.was_held_up && (!tries.is_hasty || tries.is_in_doubt) {
-            // The pause differs between nodes, in case they are waiting for each other.
+            // Add jitter, in case two nodes are waiting for each other.
             let pause = RECONNECT_PAUSE.mul_f64(fastrand::f64());
             sleep(pause).await;
             return if Instant::now() + 4 * RECONNECT_PAUSE < tries.deadline {
@@ -345,7 +348,7 @@ impl Session {
         }
     }
 
-    /// Drops the connection. The backoff before the next one grows, and differs between nodes.
+    /// Drops the connection, and delays reconnecting by an exponential backoff with jitter.
     fn disconnect(&mut self, error: StoreError) {
         let pause = match self.failures {
             0 => Duration::ZERO,

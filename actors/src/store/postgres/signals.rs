@@ -1,8 +1,8 @@
 //! Sends a signal, and starts its job if the unique key has no holder.
 //!
-//! An application's open transaction with the same key blocks the insert. The signal is therefore
-//! first posted without its job. Only if it finds no holder are both sent, in a call of their own that
-//! polls instead of waiting.
+//! An application's open transaction with the same key would block the insert. The signal is
+//! therefore first sent without its job. Only if the key has no holder are the signal and the job
+//! sent together, in a separate call that polls instead of waiting for the lock.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ struct StartRow<'a> {
     job: AddedJobs<'a>,
 }
 
-/// One attempt at a signal with its job, as the requests of `meshwork.post`.
+/// One attempt to insert a job and signal it. Holds the JSON requests for `meshwork.post`.
 #[derive(Clone, Debug)]
 struct StartAndSignal(Arc<str>);
 

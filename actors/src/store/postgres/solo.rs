@@ -1,4 +1,4 @@
-//! Sends a step or a signal that has its round trip to itself by a cheaper call (`solo.sql`).
+//! The fast path for a step or signal that is alone in its round trip (`solo.sql`).
 
 use meshwork_protocol::store::mailbox::{PostSignal, Receiver, Source, Tie};
 use meshwork_protocol::store::{SaveStep, StepValue};
@@ -15,7 +15,7 @@ const CHILD: &str =
     "SELECT meshwork.solo_child($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 const SIGNAL: &str = "SELECT meshwork.solo_signal($1, $2, $3, $4, $5, $6)";
 
-/// A request for which there may be such a call.
+/// A request that may qualify for the fast path.
 pub(super) enum Solo {
     /// A step that changes nothing else about its flow.
     Step(SaveStep),
@@ -23,7 +23,8 @@ pub(super) enum Solo {
 }
 
 impl Solo {
-    /// Returns the call. Its result is the response of `meshwork.post`, or null if that has to be called.
+    /// Returns the fast-path query, if the request qualifies. The query returns the same response
+    /// as `meshwork.post`, or NULL if the caller must fall back to that function.
     pub(super) fn call<'a>(
         &'a self,
         database: &Database,

@@ -10,7 +10,8 @@ const TIMEOUTS: &str = "unnest('{transaction_timeout, statement_timeout, lock_ti
     idle_in_transaction_session_timeout, idle_session_timeout}'::text[]) name \
     WHERE current_setting(name, true) IS NOT NULL";
 
-/// Returns statements that lift all timeouts, for the transaction or else for the session.
+/// Returns statements that disable all timeouts: for the transaction if `is_local`, and otherwise
+/// for the session.
 pub(super) fn lift_timeouts(is_local: bool) -> String {
     let scope = if is_local { "LOCAL" } else { "SESSION" };
     format!(
@@ -70,7 +71,8 @@ impl Index {
         include_str!("schema/upgrade/index_blockers.sql").replace("{table}", table)
     }
 
-    /// Returns statements that keep a complete index, and replace the remains of an interrupted build.
+    /// Returns the statements that build the index. They keep an already complete index, and
+    /// replace the remains of an interrupted build.
     pub(super) fn build(&self) -> [String; 4] {
         let (Self { name, on }, is_built) = (self, self.is_built());
         // A concurrent drop cannot be conditional, but a change of name can.
@@ -95,8 +97,9 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Returns the next index, or all scripts up to the next index. The scripts share a transaction,
-    /// because a database that publishes all tables cannot record version 1.
+    /// Returns the phase that starts at `version`: the next index, or all scripts up to the next
+    /// index. The scripts share one transaction, because a database with a publication of all
+    /// tables cannot record version 1 on its own.
     pub(super) fn at(migrations: &[Migration], version: usize) -> Self {
         let script = include_str!("schema/upgrade/begin.sql").to_owned();
         let mut stage = Self { indexes: Vec::new(), script, to: version };

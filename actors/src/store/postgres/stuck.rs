@@ -8,7 +8,8 @@ use super::reads::Read;
 use super::rows::{RowError, job_id, millis};
 use super::step::{Step, step};
 
-/// Each branch reads the front of one index. `$7` is the distance of a halted flow.
+/// Each branch reads the first entries of one index. A flow is halted if it is due more than `$7`
+/// ms from now.
 const STUCK: &str = "
     WITH c AS MATERIALIZED (SELECT * FROM meshwork.clock())
     SELECT s.id, s.handler, s.attempts::bigint, s.state = {FAILED}, s.is_behind, s.tenant, s.serial_key,

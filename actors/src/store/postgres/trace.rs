@@ -33,7 +33,7 @@ const TIES: &str = "
         SELECT s.state, s.started, s.due_ms FROM meshwork.job_states s WHERE m.outcome IS NULL AND s.id = m.child OFFSET 0
     ) s ON true ORDER BY m.seq LIMIT $3";
 
-/// The condition is that of `meshwork.lock_discarded`.
+/// Finds the steps with a busy descendant, by the same condition as `meshwork.lock_discarded`.
 const BUSY: &str = "
     WITH RECURSIVE family (source, id) AS (
         SELECT m.source, m.child FROM meshwork.mail m WHERE m.job = $1 AND m.is_attached

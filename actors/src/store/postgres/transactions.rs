@@ -29,7 +29,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::throttle::Throttle;
 use crate::store::limits::{OUTAGE_PAUSE_MAX, RECONNECT_PAUSE, RECONNECT_PAUSE_MAX};
 
-/// The connections of a node's handlers.
+/// The connection pool for the transactions of a node's handlers.
 pub struct Transactions {
     pool: Pool,
     options: Arc<PostgresOptions>,
@@ -44,10 +44,11 @@ struct Outage {
 }
 
 impl Transactions {
-    /// Of the database that is the node's store. It connects when the first handler needs it.
+    /// Creates a pool for the database of the node's store. It connects when a handler first needs
+    /// a connection.
     ///
     /// # Errors
-    /// [`ConnectError`], where it is known now that no connection can be made.
+    /// Returns a [`ConnectError`] if the pool cannot be created.
     pub fn new(options: &PostgresOptions) -> Result<Self, ConnectError> {
         let failed = |reason| ConnectError::Failed { database: options.to_string(), reason };
         let pool = pool(options, options.connections).map_err(failed)?;
@@ -55,11 +56,13 @@ impl Transactions {
         Ok(Self { pool, options: Arc::new(options.clone()), outage: Mutex::new(outage) })
     }
 
-    /// Begins a transaction for a job that was started by this claim. Where an earlier run of it still has
-    /// one, in a process that hangs or is cut off, that is undone: nobody waits for its locks.
+    /// Begins a transaction for the attempt that `claim` started.
+    ///
+    /// An earlier attempt in a hung or partitioned process may still have an open transaction. That
+    /// transaction is aborted, so that its locks block nothing.
     ///
     /// # Errors
-    /// What went wrong, as text.
+    /// Returns a message if the transaction cannot be started.
     pub async fn begin(&self, claim: Claim) -> Result<JobTransaction, String> {
         self.begin_with(claim, transaction_lock(&claim.job, None)).await
     }
@@ -68,7 +71,7 @@ impl Transactions {
     /// transaction of the same step, so different steps can run concurrently.
     ///
     /// # Errors
-    /// What went wrong, as text.
+    /// Returns a message if the transaction cannot be started.
     pub async fn begin_step(&self, claim: Claim, name: &str) -> Result<JobTransaction, String> {
         self.begin_with(claim, transaction_lock(&claim.job, Some(name))).await
     }
@@ -92,18 +95,19 @@ impl Transactions {
         Ok(it)
     }
 
-    /// How long no transaction could be begun, a minute at most; nothing where the last one was.
+    /// Returns how long attempts to begin a transaction have been failing, capped at one minute.
+    /// Returns zero if the last attempt succeeded.
     pub fn outage(&self) -> Duration {
         let since = self.lock().since;
         since.map_or(Duration::ZERO, |since| since.elapsed().min(OUTAGE_PAUSE_MAX))
     }
 
-    /// Held for a moment only.
+    /// Locks the outage state. The lock is held only briefly.
     fn lock(&self) -> MutexGuard<'_, Outage> {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes whether a transaction was begun. Of many that were not, one a minute is logged.
+    /// Records the result of beginning a transaction. Logs at most one failure per minute.
     fn note(&self, error: Option<&String>) {
         let mut outage = self.lock();
         let Some(error) = error else {
@@ -127,15 +131,16 @@ impl fmt::Debug for Transactions {
     }
 }
 
-/// A transaction of a job's run. Dropped before its end, it is undone.
+/// The transaction of one attempt of a job. Dropping it without a commit rolls it back.
 pub struct JobTransaction {
-    /// Until its end.
+    /// The pooled connection, or `None` once the transaction has ended.
     object: Option<Object>,
     claim: Claim,
     options: Arc<PostgresOptions>,
 }
 
-/// Whatever the database has for a default: the end of a job has to see who has changed it meanwhile.
+/// Overrides the database's default isolation level, because finishing a job must see concurrent
+/// changes to it.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 const BEGIN_ATTEMPT: &str = "SELECT meshwork.begin_attempt($1, $2, $3)";
 const FINISH: &str = "SELECT meshwork.finish($1, $2, $3)";
@@ -162,11 +167,12 @@ impl JobTransaction {
         self.query_typed(&in_schema(step.sql, self.options.schema()), &step.parameters()).await
     }
 
-    /// Records the job's success, with this JSON text, and commits.
+    /// Records the job's success with the JSON `result`, and commits.
     ///
     /// # Errors
-    /// What went wrong, as text: the job has a new owner, the server refuses what the handler wrote, or the
-    /// connection broke. Nothing was committed then; unless it broke, and the job is on record as succeeded.
+    /// Returns a message if the job has a new owner, the server rejects the handler's writes, or
+    /// the connection broke. In the first two cases nothing was committed. If the connection broke,
+    /// the commit may have succeeded, and the job is then persisted as succeeded.
     pub async fn commit(self, result: &str) -> Result<(), String> {
         let (id, token) = (uuid(&self.claim.job), number(self.claim.token.0));
         self.commit_with(step!(FINISH, id, token, result)).await.map_err(|error| explain(&error))
@@ -194,12 +200,12 @@ impl JobTransaction {
         let (finished, committed) = join(self.run(last), self.batch_execute("COMMIT")).await;
         // After an error, `COMMIT` rolls back without reporting one.
         finished.and(committed)?;
-        // Its connection is free for the next.
+        // Return the connection to the pool.
         self.object = None;
         Ok(())
     }
 
-    /// Undoes all of it.
+    /// Rolls back the transaction.
     pub async fn rollback(mut self) {
         if self.batch_execute("ROLLBACK").await.is_ok() {
             self.object = None;
@@ -211,7 +217,7 @@ impl Deref for JobTransaction {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        // Both ends take the transaction itself.
+        // Commit and rollback both consume `self`, so the connection is still present.
         self.object.as_ref().expect("a transaction that has not ended")
     }
 }
@@ -219,7 +225,8 @@ impl Deref for JobTransaction {
 impl Drop for JobTransaction {
     fn drop(&mut self) {
         let Some(object) = self.object.take() else { return };
-        // A connection whose transaction may be open is nobody's: its end undoes what was done.
+        // The transaction may still be open, so remove the connection from the pool. Closing it
+        // rolls back.
         let client = Object::take(object);
         if let Some(arbiter) = Arbiter::try_current() {
             arbiter.spawn(end(client, self.options.clone()));
@@ -227,18 +234,18 @@ impl Drop for JobTransaction {
     }
 }
 
-/// Ends a connection, and what the server does for it. That would notice a closed one only after its statement,
-/// which may wait for a lock for hours.
+/// Cancels a connection's running statement, rolls back, and closes the connection. The server
+/// would notice a closed connection only after the statement, which may wait for a lock for hours.
 async fn end(client: ClientWrapper, options: Arc<PostgresOptions>) {
     let token = client.cancel_token();
     let mut undone = pin!(client.batch_execute("ROLLBACK"));
-    // More than once: a statement that has not arrived yet is not cancelled.
+    // Cancel repeatedly, because a cancel request misses a statement that has not arrived yet.
     for tries in 0.. {
         let pause = backoff(RECONNECT_PAUSE, tries, RECONNECT_PAUSE_MAX);
         if timeout(pause, undone.as_mut()).await.is_ok() {
             return;
         }
-        // Where the server cannot be reached, its end of the connection ends too.
+        // If the server is unreachable, the connection eventually fails, which ends this loop.
         cancel(&options, token.clone()).await;
     }
 }

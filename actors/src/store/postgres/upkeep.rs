@@ -1,5 +1,5 @@
-//! Work that follows a request in a transaction of its own, so that a failure cannot undo the
-//! request.
+//! Maintenance that runs after a request in a separate transaction, so that its failure cannot roll
+//! back the request.
 //!
 //! Releasing the jobs that wait for a finished job is called *settling*. It is normally the last
 //! step of the transaction that finishes or inserts a job. Work that cannot be done immediately, or
@@ -20,7 +20,7 @@ use super::session::{Access, Session, Tries};
 use super::step::{Step, step};
 use crate::store::health::log_if_gone;
 
-/// The wait for another transaction that is settling the same debounce key.
+/// The delay before a retry while another transaction is settling the same debounce key.
 const LOCKED_KEY_PAUSE: Duration = Duration::from_millis(2);
 
 const SET_ASIDE: &str = "
@@ -38,8 +38,8 @@ pub(super) async fn settle_rest(session: &mut Session) {
     call_tidy(session, false).await;
 }
 
-/// Settles the debounce keys of `jobs`, however many steps that takes, so that a request can treat
-/// their bursts as a whole. Returns the deadline for that request.
+/// Fully settles the debounce keys of `jobs`, in as many calls as needed, so that a request can
+/// treat each burst as a whole. Returns the new deadline for that request.
 pub(super) async fn catch_up(
     session: &mut Session,
     jobs: &[JobId],
@@ -89,12 +89,13 @@ pub(super) async fn set_aside(session: &mut Session, jobs: Vec<(Uuid, String)>) 
     report(session.transact(Access::Idempotent, session.deadline(), set_aside).await);
 }
 
-/// Returns the statement that leaves these jobs to [`tidy`].
+/// Returns the statement that marks `jobs` as unsettled, for [`tidy`] to process.
 pub(super) fn leave_unsettled(jobs: Vec<Uuid>) -> Step<'static> {
     step!("INSERT INTO meshwork.unsettled (job) SELECT unnest($1)", jobs)
 }
 
-/// Returns the jobs that others may wait for, from rows that begin with an id and that flag.
+/// Returns the jobs that other jobs may be waiting for. In each row, column 0 is the id, and column
+/// 1 is true for such a job.
 pub(super) fn followed(rows: &[Row]) -> Result<Vec<Uuid>, Trouble> {
     let mut followed = Vec::new();
     for row in rows {

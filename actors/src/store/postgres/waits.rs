@@ -1,4 +1,4 @@
-//! Finds what jobs wait for.
+//! Reads the reasons why jobs are waiting.
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::store::ReadWaits;
@@ -10,8 +10,8 @@ use super::reads::Read;
 use super::rows::{RowError, job_id, uuid};
 use super::step::{Step, step};
 
-/// A job from SQL counts as behind until it is settled, even if it is the first of its serial key. It may also have no
-/// lane yet, so its handler is looked up by name.
+/// A job enqueued through SQL is flagged `BEHIND` until it is settled, even if it is the first of
+/// its serial key. It may also have no lane yet, so its handler is looked up by name.
 const WAITS: &str = "
     WITH live AS MATERIALIZED (SELECT DISTINCT n.handlers, n.queues FROM meshwork.nodes n WHERE NOT n.reaped),
     gating AS MATERIALIZED (

@@ -74,8 +74,8 @@ impl RequestQueues {
     }
 }
 
-/// Returns the connection and the size of an insert. One that is large or may be blocked does not
-/// delay starts and results.
+/// Chooses the connection for an insert, and returns it with the insert's size. Large or possibly
+/// blocked inserts avoid the jobs connection, so that they do not delay starts and results.
 fn route(insert: &Insert, is_blocked: bool) -> (Role, usize) {
     let specs = || insert.jobs.iter().map(|job| &*job.spec);
     let units = specs().map(insert_units).sum();
@@ -121,7 +121,8 @@ impl Worker {
     }
 
     async fn run(&mut self, batch: Vec<Work>) {
-        // Posts go first, so that the end of a dropped handler does not overtake its last step.
+        // Posts go first, so that the completion of a dropped handler does not overtake its last
+        // step.
         let (mut together, mut posts, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         for work in batch {
             if let Work::Post(post) = work { posts.push(post) } else { rest.push(work) }
@@ -161,7 +162,7 @@ impl Worker {
         let changes = vec![Change::Insert(asked)];
         if let Some(asked) = exchange(&mut self.session, changes, self.role.lock_wait()).await.pop()
         {
-            // Without a receiver the arbiter has stopped, which the caller notices too.
+            // The send fails only if the arbiter has stopped, and the caller detects that itself.
             let _ = again.send(asked);
         }
     }
@@ -169,7 +170,8 @@ impl Worker {
 
 /// Returns the inserts that should have an exchange of their own, and the other changes.
 ///
-/// Only an exchange of nothing but plain inserts can write the first job of a serial key in its final state.
+/// The split helps because the first job of a serial key is written without a later update only if
+/// the exchange contains nothing but plain inserts.
 fn split_off_inserts(changes: Vec<Change>) -> [Vec<Change>; 2] {
     let inserts = || {
         changes.iter().filter_map(|it| match it {
@@ -183,9 +185,11 @@ fn split_off_inserts(changes: Vec<Change>) -> [Vec<Change>; 2] {
     changes.into_iter().partition(|it| are_apart && matches!(it, Change::Insert(_))).into()
 }
 
-/// Returns `true` if `batch` is part of a node's refill under a backlog, whose other part is about to
-/// arrive from another actor. The parts are a claim, and starts with results. Neither is urgent, and a
-/// large part has nothing to gain.
+/// Returns `true` if `batch` should wait briefly for more requests.
+///
+/// Under a backlog, a node refills in two parts that come from different actors: a claim, and
+/// starts with results. Neither part is urgent, so the first can wait to share an exchange with the
+/// second. A large part gains nothing by waiting.
 fn expects_company(batch: &[Work]) -> bool {
     let (mut claimed, mut starts, mut has_results) = (0, 0, false);
     for work in batch {
@@ -203,7 +207,7 @@ fn expects_company(batch: &[Work]) -> bool {
 }
 
 impl Drop for Worker {
-    /// Fails the queued requests, also if the worker has panicked.
+    /// Fails the queued requests, even if the worker has panicked.
     fn drop(&mut self) {
         self.queues.of(self.role).abandon();
     }

@@ -12,7 +12,7 @@ pub const ID: &str = "019b2a5e-3c1f-7000-8000-000000000001";
 
 pub const OTHER: &str = "019b2a5e-3c1f-7000-8000-000000000002";
 
-/// The binary, whose database is in `temp`.
+/// Returns a command that runs the binary with its database in `temp`.
 pub fn meshwork(temp: &Path, args: &[&str]) -> Command {
     let mut command = crate::program::meshwork();
     command
@@ -24,7 +24,7 @@ pub fn meshwork(temp: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// What a command says on stdout and on stderr, and its exit status.
+/// Runs a command, and returns its stdout, stderr and exit status.
 pub fn run(temp: &Path, args: &[&str]) -> (String, String, Option<i32>) {
     said(&meshwork(temp, args).output().expect("the binary runs"))
 }
@@ -34,7 +34,7 @@ pub fn said(output: &Output) -> (String, String, Option<i32>) {
     (text(&output.stdout), text(&output.stderr), output.status.code())
 }
 
-/// What a command says that has nothing to complain of.
+/// Runs a command, asserts that it succeeds with an empty stderr, and returns its stdout.
 pub fn tell(temp: &Path, args: &[&str]) -> String {
     let (stdout, stderr, status) = run(temp, args);
     assert_eq!((&*stderr, status), ("", Some(0)), "{args:?}: {stdout}");
@@ -45,7 +45,7 @@ pub fn lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
 }
 
-/// The ids of the jobs that a list has.
+/// Returns the ids that `meshwork jobs` lists for `args`.
 pub fn ids(temp: &Path, args: &[&str]) -> Vec<String> {
     let listed = tell(temp, &[&["jobs", "--json"], args].concat());
     lines(&listed).iter().map(|job| job["id"].as_str().expect("an id").into()).collect()
@@ -59,7 +59,7 @@ impl Node {
         Self::start_on(temp, &[])
     }
 
-    /// On the database that these flags name.
+    /// Starts a node on the database selected by the flags `db`.
     pub fn start_on(temp: &Path, db: &[&str]) -> Self {
         let args = [&["node", "--id", "a", "--bind", "127.0.0.1:0"], db].concat();
         let mut node = Process::spawn(meshwork(temp, &args).stdout(Stdio::piped()));
@@ -69,12 +69,12 @@ impl Node {
     }
 }
 
-/// A folder with a database that no node uses.
+/// Creates a temporary folder with an initialized database and no running node.
 pub fn database() -> tempfile::TempDir {
     database_at(&[])
 }
 
-/// The same, where these flags name the database.
+/// Like [`database`], for the database selected by the flags `db`.
 pub fn database_at(db: &[&str]) -> tempfile::TempDir {
     let temp = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").expect("a folder");
     let mut node = Node::start_on(temp.path(), db);
@@ -83,7 +83,7 @@ pub fn database_at(db: &[&str]) -> tempfile::TempDir {
     temp
 }
 
-/// Stores, lists, cancels, retries and prunes jobs in the new database that the flags `db` name.
+/// Stores, lists, cancels, retries and prunes jobs. The flags `db` select a new database.
 pub fn manage_jobs(db: &[&str]) {
     let temp = database_at(db);
     let run = |args: &[&str]| run(temp.path(), &[args, db].concat());
@@ -169,7 +169,7 @@ pub fn manage_jobs(db: &[&str]) {
     count_a_burst(temp.path(), db);
 }
 
-/// Cancels and retries a debounced job, which takes along the jobs that it has replaced.
+/// Checks that cancelling or retrying a debounced job includes the jobs that it replaced.
 fn count_a_burst(temp: &Path, db: &[&str]) {
     let tell = |args: &[&str]| tell(temp, &[args, db].concat());
     let edit = ["enqueue", "edit", "--debounce", "page", "--debounce-for", "1h"];

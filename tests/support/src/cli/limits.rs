@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cli::jobs::{database_at, lines, run, tell};
 
-/// Sets, lists and removes limits in the new database that the flags `db` name.
+/// Sets, lists and removes limits. The flags `db` select a new database.
 pub fn manage_limits(db: &[&str]) {
     let temp = database_at(db);
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();

@@ -10,7 +10,7 @@ use crate::wait::until;
 
 pub struct Place(pub tempfile::TempDir);
 
-/// Killed when it is dropped.
+/// A node process, which is killed on drop.
 pub struct Node(Process);
 
 impl Node {
@@ -46,7 +46,7 @@ impl Place {
         shell
     }
 
-    /// Stdout, then stderr, of a line that has to end with this status.
+    /// Runs a shell line, asserts its exit status, and returns its stdout followed by its stderr.
     #[track_caller]
     pub fn run(&self, status: i32, line: &str) -> String {
         let output = self.shell(line).output().unwrap();
@@ -61,13 +61,13 @@ impl Place {
         assert!(said.contains(words), "{line}: no {words:?} in {said}");
     }
 
-    /// Repeats a line until it succeeds: no event tells of other processes.
+    /// Repeats a shell line until it succeeds. Other processes can only be observed by polling.
     #[track_caller]
     pub fn until(&self, line: &str) {
         until(line, || self.shell(line).output().unwrap().status.success());
     }
 
-    /// The node `a`.
+    /// Starts a node with the id `a`.
     pub fn node(&self, flags: &str) -> Node {
         self.node_with("", flags)
     }

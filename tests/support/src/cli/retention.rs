@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cli::jobs::{database_at, ids, lines, run, tell};
 
-/// Sets, lists and removes rules in the new database that the flags `db` name.
+/// Sets, lists and removes retention rules. The flags `db` select a new database.
 pub fn manage_retention(db: &[&str]) {
     let temp = database_at(&[db, &["--retention-rules", "cancelled:queue:audit=none"]].concat());
     let split = |line: &'static str| [&line.split(' ').collect::<Vec<_>>(), db].concat();

@@ -28,7 +28,7 @@ pub fn retry_without_prerequisites(db: &str, schema: &str, sql: impl Fn(&str)) {
     run("migrate");
     let _node = place.node(&format!("--run it=true --db '{db}'"));
 
-    // Older versions delete the links to every job that they prune.
+    // Older versions delete the dependency edges to every job that they prune.
     pair(1, 2);
     prune(7);
     sql(&format!("DELETE FROM {schema}prerequisites"));

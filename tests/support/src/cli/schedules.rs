@@ -41,7 +41,8 @@ pub fn manage_schedules(db: &str) {
     place.until(r#"grep -F '{"kind":"full","sizes":[1,2.5]}' notes"#);
     assert_eq!(listed("nightly")["last_job"], id.trim());
 
-    // The entry of a renamed handler is not triggered, and can be removed beside its successor.
+    // After the handler is renamed, the old entry is not triggered, and removing it keeps the new
+    // entry.
     settings(&NIGHTLY.replace("\"note\"", "\"other\""));
     place.run(0, "meshwork reload a");
     let id = place.run(0, &schedules("trigger nightly"));

@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub const SECRET: &str = "s3cret";
 
-/// The binary with the widest umask and the fullest log, and all its files in `folder`.
+/// Returns a command that runs the binary with umask 0, trace logging, and all its files in
+/// `folder`.
 pub fn meshwork(folder: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("/bin/sh");
     command
@@ -25,7 +26,7 @@ pub fn meshwork(folder: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// Runs a command, whose output must not have the password. Whether it succeeded.
+/// Runs a command, asserts that its output omits the password, and returns whether it succeeded.
 pub fn run(folder: &Path, args: &[&str]) -> bool {
     let output = meshwork(folder, args).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

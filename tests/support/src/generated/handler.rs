@@ -49,7 +49,7 @@ impl<T: Serialize + DeserializeOwned + 'static, const N: usize> Signal for Go<T,
 pub fn node(world: &World) -> MeshBuilder {
     let flow = async |flow: Flow, cx: JobContext, world: Data<World>| {
         world.family(flow.seed, |it| it.jobs.insert(flow.path.clone(), cx.id()));
-        // This comes between the end of a child and the replay that reads its outcome.
+        // Prune between a child's completion and the replay that reads its outcome.
         if fastrand::Rng::with_seed((flow.seed << 32) ^ cx.fencing_token()).bool() {
             world.prune_during(flow.seed).await?;
         }
@@ -73,7 +73,7 @@ struct Run<'a> {
     flow: &'a Flow,
     cx: JobContext,
     world: &'a World,
-    /// What is added to the labels of effects. The names of steps do not change.
+    /// The offset added to the labels of effects. Step names do not include it.
     offset: Label,
 }
 

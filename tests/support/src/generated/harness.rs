@@ -32,7 +32,7 @@ pub async fn enqueue(mesh: &Mesh, seeds: Range<u64>, mix: Mix) {
     }
 }
 
-/// Retries what is broken, and returns `true` if no job was left to run or to retry.
+/// Retries broken jobs, and returns `true` if no job was left to run or to retry.
 pub async fn is_over(world: &World, mesh: &Mesh) -> bool {
     let before = mesh.counts().await.unwrap();
     world.repair(mesh).await;
@@ -70,7 +70,8 @@ pub fn difference(
     (missing.len() + extra.len() > 0).then(|| format!("extra {extra:?}, missing {missing:?}"))
 }
 
-/// Compares effects apart from their times. Only a crash may repeat one.
+/// Compares effects with the reference, ignoring their times. An effect may repeat only after a
+/// crash.
 pub fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
     let mut effects = effects.to_vec();
     effects.sort_by(|a, b| a.name.cmp(&b.name));
@@ -79,7 +80,8 @@ pub fn same_effects(program: &Program, effects: &[Effect]) -> Option<String> {
     difference(expected.collect(), effects.into_iter().map(|it| it.name))
 }
 
-/// Runs families on a node that is restarted again and again. It is aborted unless it `drains`.
+/// Runs families on a node that restarts repeatedly. The node is drained if `drains` is set, and
+/// aborted otherwise.
 pub async fn check_with_restarts(
     seeds: Range<u64>,
     drains: bool,

@@ -3,13 +3,13 @@
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-/// The number of an operation in its family, from which it derives the names of its steps.
+/// The number of an operation within its family. Step names are derived from it.
 pub type Label = u32;
 
 /// The number of signal names. A job waits for each at most once, so that every signal has one reader.
 pub const SIGNALS: usize = 3;
 
-/// What a rewind adds to the labels of the effects that it repeats.
+/// The offset added to the labels of effects that a rewind repeats.
 pub const REWOUND: Label = 10_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub struct Program {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Op {
-    /// A step that yields this often before its effect.
+    /// A step that yields the given number of times before its effect.
     Step(u8),
     /// A step that fails the attempt once. Its error is passed on unchanged, quoted or replaced.
     Flaky(u8),
@@ -29,10 +29,10 @@ pub enum Op {
     Declined,
     /// A step that a loop tries three times under one name, with a sleep between the tries.
     Loop,
-    /// A step after an await that is not a step, beside a sleep.
+    /// A plain await followed by a step, running concurrently with a sleep.
     Fetch,
     Sleep(u64),
-    /// A wait for a signal that is sent at a time, or else times out.
+    /// A wait for a signal that is sent at time `at`. If `at` is `None`, the wait times out.
     Receive {
         name: usize,
         at: Option<u64>,
@@ -74,9 +74,9 @@ pub enum Join {
 pub enum Mix {
     /// No attempt fails, so the time of each effect is known.
     Smooth,
-    /// Attempts fail, and the root has mistakes.
+    /// Attempts can fail, and the root flow can have bugs.
     Faulty,
-    /// Any job dies in an outage, and none has compensations.
+    /// Any job can die in an outage, and no job has compensations.
     Outages,
     /// Jobs are cancelled, and children are not always awaited. The effects cannot be predicted.
     Unruly,
@@ -185,7 +185,7 @@ impl Generator {
 #[derive(Default)]
 pub struct Reference {
     effects: Vec<(String, u64)>,
-    /// What is added to each label.
+    /// The offset added to each label.
     offset: Label,
 }
 

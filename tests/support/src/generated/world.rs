@@ -1,4 +1,4 @@
-//! What generated flows act on, and the operator who looks after them.
+//! The simulated environment of generated flows, including the operator who repairs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,9 +15,9 @@ use super::program::{Label, Mix};
 pub struct Effect {
     pub name: String,
     pub at: u64,
-    /// The job that had the effect or is being compensated, as the labels of its line of descent.
+    /// The job that had the effect or is being compensated, as a path of labels from the root.
     pub path: Vec<Label>,
-    /// The number of crashes before it.
+    /// The number of crashes before the effect.
     pub crashes: usize,
 }
 
@@ -36,12 +36,12 @@ pub struct State {
     pub now: u64,
     pub crashes: usize,
     pub families: BTreeMap<u64, Family>,
-    /// The signals of each wait with their time. They are removed once they are sent.
+    /// The send time and the unsent signals of each wait.
     pub signals: BTreeMap<(u64, Label), (u64, Vec<SendSignal>)>,
     /// The flows to rewind to the step [`QUOTE`].
     pub rewinds: BTreeSet<JobId>,
     pub mesh: Option<Mesh>,
-    /// The client that prunes, if any does, and the kind of families in its store.
+    /// The pruning client, if there is one, and the mix of the families in its store.
     pub pruner: Option<(Client, Mix)>,
     /// Whether a flow has run after another job of its family was removed.
     pub has_met_pruning: bool,
@@ -104,7 +104,7 @@ impl World {
         has_rewound
     }
 
-    /// Sends the requests of a retention period of zero, if there is a pruner.
+    /// Prunes as if the retention period were zero. Does nothing without a pruner.
     pub async fn prune(&self) -> StoreResult<()> {
         let Some((client, mix)) = self.lock().pruner.clone() else { return Ok(()) };
         // The other mixes have dead jobs that the operator must still retry or rewind.
@@ -127,10 +127,10 @@ impl World {
         Ok(())
     }
 
-    /// Asserts that the pruner, if there is one, has reached an unfinished family, and drops it.
+    /// Drops the pruner, if any, and asserts that it deleted a job of an unfinished family.
     pub fn stop_pruning(&self) {
         let state = &mut *self.lock();
-        // A seed that is repeated alone may have no child.
+        // Skip the check when rerunning chosen seeds, whose flows may have no children.
         if state.pruner.take().is_some() && std::env::var_os("MESHWORK_FLOWS").is_none() {
             assert!(state.pruned > 0 && state.has_met_pruning, "no unfinished family was pruned");
         }

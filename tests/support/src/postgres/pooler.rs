@@ -39,7 +39,8 @@ impl Pooler {
         Self::start_with(server, mode, "")
     }
 
-    /// Starts one with further lines for the `[pgbouncer]` section, such as `default_pool_size = 2`.
+    /// Starts a pooler with extra lines for the `[pgbouncer]` section, such as
+    /// `default_pool_size = 2`.
     pub fn start_with(server: &Server, mode: PoolMode, more: &str) -> Self {
         let (folder, port) = (new_folder(), ports::reserved().port());
         let users = folder.join("users");
@@ -97,7 +98,7 @@ impl Pooler {
 
 impl Drop for Pooler {
     fn drop(&mut self) {
-        // This closes the keeper's input first.
+        // `wait` first closes the script's stdin, which makes it stop PgBouncer.
         let _ = self.keeper.wait();
     }
 }

@@ -9,7 +9,7 @@ use std::{env, fs};
 /// The variable that names the folder of the server's programs.
 const CHOICE: &str = "MESHWORK_TEST_POSTGRES_BIN";
 
-/// Where Debian installs them, with one folder per version.
+/// The folder in which Debian installs PostgreSQL, with one subfolder per version.
 const DEBIAN: &str = "/usr/lib/postgresql";
 
 /// Returns the folder of the server's programs.
@@ -29,7 +29,7 @@ pub(super) fn binaries() -> PathBuf {
     }
     let found = folders.into_iter().find(|folder| folder.join("initdb").exists());
     let found = found.expect("PostgreSQL's server is not installed; ./tests/run installs it");
-    // Links lead out of a folder that has some of them only.
+    // Resolve symlinks, because the folder on the `PATH` may link to only some of the programs.
     fs::canonicalize(found.join("initdb")).unwrap().parent().unwrap().to_owned()
 }
 

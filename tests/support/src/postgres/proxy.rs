@@ -14,12 +14,12 @@ use tokio::sync::watch;
 /// The message with which the server ends its reply to a transaction.
 const IDLE: &[u8] = b"Z\0\0\0\x05I";
 
-/// What happens to the next request that contains a given text.
+/// The fault to inject into the next request that contains a given text.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Loss {
-    /// The server never gets it.
+    /// The request never reaches the server.
     Request,
-    /// The server commits it, and the connection breaks.
+    /// The server commits the request, and the connection breaks before the reply.
     Reply,
     /// Like `Reply`, and no connection is accepted until [`Proxy::recover`] is called.
     ReplyAndServer,
@@ -76,7 +76,7 @@ impl Proxy {
         format!("postgres://postgres@127.0.0.1:{}/{database}?sslmode=disable", self.port)
     }
 
-    /// Returns how often a client has sent something.
+    /// Returns the number of times that clients have sent data.
     pub fn requests(&self) -> usize {
         self.state.requests.load(SeqCst)
     }

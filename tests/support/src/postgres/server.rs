@@ -14,8 +14,8 @@ use super::programs::{as_user, binaries, new_folder, run, user};
 use crate::ports;
 use crate::wait::until;
 
-/// Runs the server until its input ends, and then removes what it left. Signals to the group of the test
-/// pass it by.
+/// A script that runs the server until its stdin closes, and then removes the server's files. It
+/// ignores SIGINT and SIGHUP sent to the test's process group.
 const KEEPER: &str = r#"
     trap '' INT HUP
     "$1" -D "$2/data" -p "$3" -k "$2" </dev/null >"$2/log" 2>&1 &
@@ -29,7 +29,7 @@ const KEEPER: &str = r#"
     done
     kill -QUIT $! 2>/dev/null; wait $!; rm -rf "$2""#;
 
-/// A server that runs.
+/// A running PostgreSQL server.
 pub struct Server {
     folder: PathBuf,
     port: u16,
@@ -37,13 +37,14 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one. With `is_durable` a commit is on the disk when it returns, as by default; else the server
-    /// is as quick as it can be.
+    /// Starts a server. If `is_durable`, commits wait for fsync, as they do by default. Otherwise
+    /// the server is tuned for speed.
     pub fn start(is_durable: bool) -> Self {
         Self::start_in(is_durable, None)
     }
 
-    /// The same in a network namespace, at an address that others of its network reach.
+    /// Like [`start`](Self::start), optionally in a network namespace, given as its name and the
+    /// address to listen on.
     pub fn start_in(is_durable: bool, namespace: Option<(&str, &str)>) -> Self {
         let folder = new_folder();
         let mut initdb = Command::new(Self::program("initdb"));
@@ -73,7 +74,7 @@ impl Server {
         let user = user();
         let mut keeper = match (namespace, user) {
             (None, _) => Command::new("sh"),
-            // Only root enters a namespace, and the server runs as another.
+            // Enter the namespace as root, then drop privileges for the server.
             (Some((name, _)), user) => {
                 let (uid, gid) = user.unwrap_or_default();
                 let mut keeper = Command::new("ip");
@@ -94,7 +95,7 @@ impl Server {
 
     fn await_ready(&self) {
         let began = Instant::now();
-        // The server says so in a file, and by answering.
+        // Poll until the server answers a query.
         while !self.sql("postgres", "SELECT 1").status.success() {
             let log = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
             assert!(began.elapsed() < Duration::from_secs(60), "the server does not start: {log}");
@@ -107,33 +108,33 @@ impl Server {
         binaries().join(name)
     }
 
-    /// Where it keeps its files, readable for the server.
+    /// Returns the server's folder, which the server's user can read.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The port on 127.0.0.1.
+    /// Returns the port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// The address of a database, by its socket.
+    /// Returns the URL of a database over the Unix socket.
     pub fn url(&self, database: &str) -> String {
         let (folder, port) = (self.folder.display(), self.port);
         format!("postgres:///{database}?host={folder}&port={port}&user=postgres")
     }
 
-    /// The address of a database, by TCP.
+    /// Returns the URL of a database over TCP.
     pub fn tcp_url(&self, database: &str) -> String {
         format!("postgres://postgres@127.0.0.1:{}/{database}", self.port)
     }
 
-    /// Runs statements by `psql`.
+    /// Runs statements with `psql`.
     pub fn sql(&self, database: &str, sql: &str) -> Output {
         self.psql(database).args(["-c", sql]).output().unwrap()
     }
 
-    /// Runs a file of statements, such as a dump, by `psql`.
+    /// Runs a file of statements, such as a dump, with `psql`.
     pub fn load(&self, database: &str, file: &Path) {
         run(self.psql(database).arg("-f").arg(file));
     }
@@ -145,7 +146,7 @@ impl Server {
         psql
     }
 
-    /// What a statement answers.
+    /// Runs a statement, asserts that it succeeds, and returns its output.
     pub fn ask(&self, database: &str, sql: &str) -> String {
         let output = self.sql(database, sql);
         let error = String::from_utf8_lossy(&output.stderr);
@@ -169,13 +170,13 @@ impl Server {
         until("the server reloads its configuration", || loaded() != before);
     }
 
-    /// Makes a database, as a copy of another one where that is named.
+    /// Creates a database, as a copy of `template` if given.
     pub fn create(&self, database: &str, template: Option<&str>) {
         let template = template.unwrap_or("template1");
         self.ask("postgres", &format!("CREATE DATABASE \"{database}\" TEMPLATE \"{template}\""));
     }
 
-    /// Stops it: at once but in order; or as if its machine had lost its power.
+    /// Stops the server with a fast shutdown, or simulates a crash if `is_crash` is set.
     pub fn stop(&self, is_crash: bool) {
         self.tell(if is_crash { "kill" } else { "stop" });
         while self.sql("postgres", "SELECT 1").status.success() {
@@ -183,7 +184,7 @@ impl Server {
         }
     }
 
-    /// Starts it again on its files.
+    /// Restarts the stopped server on its existing data.
     pub fn restart(&self) {
         self.tell("start");
         self.await_ready();

@@ -1,4 +1,5 @@
-//! A page that shows 64 invented nodes with 1,000 steals per second. The feed and the server are the real ones.
+//! A dashboard that shows 64 synthetic nodes with 1,000 steals per second. The feed and the server
+//! are real.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,5 @@
-//! A node whose metrics have awkward labels, and more tenants than get a label of their own.
+//! A node whose metrics have label values that need escaping, and more tenants than the label
+//! limit.
 
 use meshwork::prelude::*;
 use meshwork::web::Serving;

@@ -28,7 +28,7 @@ pub fn meshwork(folder: &Path, args: &str) -> Command {
     command
 }
 
-/// The binary, which has said where its page is.
+/// A running `meshwork` process that has printed its dashboard URL.
 pub struct Running {
     process: Child,
     stdout: BufReader<ChildStdout>,
@@ -63,7 +63,7 @@ impl Running {
         kill_process(Pid::from_raw(self.process.id().unwrap() as i32).unwrap(), signal).unwrap();
     }
 
-    /// Ctrl-C; returns what it says until it has ended well.
+    /// Sends SIGINT, asserts that the process exits successfully, and returns its remaining output.
     pub async fn interrupt(mut self) -> String {
         self.signal(Signal::INT);
         let mut said = String::new();
@@ -78,12 +78,12 @@ pub fn serve(mesh: &Mesh) -> Serving {
     meshwork::web::serve(&Dashboard::new(mesh, Access::local()).unwrap(), listener).unwrap()
 }
 
-/// Sends `METHOD /path` with these headers, and a `Host` where they have none.
+/// Sends `METHOD /path` with `headers`, adding a `Host` header if there is none.
 pub async fn send(to: SocketAddr, request: &str, headers: &[&str]) -> TcpStream {
     let host = (!headers.iter().any(|it| it.starts_with("Host:"))).then_some("Host: localhost");
     let headers: String = headers.iter().chain(&host).map(|it| format!("{it}\r\n")).collect();
     let mut stream = TcpStream::connect(to).await.unwrap();
-    // What is too long is refused before all of it is sent.
+    // The server may reject an oversized request before it is fully sent.
     let _ = stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n").as_bytes()).await;
     stream
 }
@@ -94,16 +94,16 @@ pub async fn status(stream: &mut TcpStream) -> u16 {
     str::from_utf8(&start[9..]).unwrap().parse().unwrap()
 }
 
-/// The status and the body.
+/// Sends a request, and returns the response's status and body.
 pub async fn ask(to: SocketAddr, request: &str, headers: &[&str]) -> (u16, String) {
     let mut stream = send(to, request, headers).await;
     let (status, mut rest) = (status(&mut stream).await, Vec::new());
-    // A reset is an end too.
+    // Treat a connection reset as the end of the response.
     let _ = timeout(LIMIT, stream.read_to_end(&mut rest)).await.unwrap();
     (status, String::from_utf8(rest).unwrap().split_once("\r\n\r\n").unwrap().1.into())
 }
 
-/// Fails with this error, if it has one.
+/// A job that fails with the given error, or succeeds if there is none.
 #[derive(Serialize, Deserialize)]
 pub struct Script(pub Option<String>, pub u64);
 

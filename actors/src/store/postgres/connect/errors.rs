@@ -1,11 +1,11 @@
-//! Turns the driver's errors into text that keeps their causes, and decides which may pass by themselves.
+//! Formats driver errors with their causes, and classifies them as transient or permanent.
 
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
 
 use tokio_postgres::Error;
 
-/// Why no connection was made.
+/// The reason why a connection attempt failed.
 #[derive(Debug)]
 pub(in super::super) struct Failure {
     pub reason: String,
@@ -29,8 +29,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Parts of the messages about an unavailable server behind PgBouncer, which uses one code for its own
-/// errors and for those that it passes on from a login.
+/// Substrings of PgBouncer messages that mean the server is unavailable. The error code is not
+/// enough, because PgBouncer uses the same code for its own errors and for forwarded login errors.
 const POOLER_OUTAGES: [&str; 10] = [
     "cannot connect",
     "conn crashed",
@@ -43,7 +43,7 @@ const POOLER_OUTAGES: [&str; 10] = [
     "_timeout",
     "too many",
 ];
-/// Parts of rejections, which PgBouncer may quote inside one of those messages.
+/// Substrings of login rejections, which PgBouncer may quote inside an outage message.
 const POOLER_REJECTIONS: [&str; 5] =
     ["authentication", "does not exist", "no such", "parameter", "pg_hba.conf"];
 

@@ -1,4 +1,4 @@
-//! Logs in at one address, and finds out what kind of server is there.
+//! Logs in at one address, and detects the kind of server.
 
 use std::error::Error as _;
 use std::io;
@@ -104,7 +104,8 @@ pub(super) async fn log_in(
     Ok(Login { client, driver, tls, is_pooled, is_standby, is_read_only })
 }
 
-/// Returns the other way to connect, if `mode` leaves the choice and `error` suggests trying it.
+/// Returns the fallback TLS mode, if `mode` allows a fallback and `error` suggests that it may
+/// work.
 fn second_try(mode: Mode, security: &Security, error: &Error) -> Option<SslMode> {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     let is_handshake = cause
@@ -131,7 +132,7 @@ async fn probe(client: &Client) -> Result<(bool, bool, bool), Error> {
             _ => None,
         })
     };
-    // A pooler makes up the process id that it announces, because cancel requests must go through it.
+    // A pooler announces a fake process id, because cancel requests must go through the pooler.
     let announced = memory::process_id(&client.cancel_token()).await;
     let is_pooled = column(0).and_then(|id| id.parse().ok()) != announced;
     if is_pooled {

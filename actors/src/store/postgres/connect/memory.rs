@@ -1,4 +1,5 @@
-//! Runs the driver against a stream in memory, to do two things for which it has no API.
+//! Runs the driver against an in-memory stream to read a backend's process id and to construct an
+//! error. The driver has no API for either.
 
 use std::future::{Ready, ready};
 use std::io;
@@ -30,7 +31,7 @@ pub(super) async fn error(reason: String) -> Error {
 }
 
 enum MemoryStream<'a> {
-    /// Keeps what is written, and agrees to a request for TLS.
+    /// Records all written bytes, and accepts a request for TLS.
     Capture(&'a mut Vec<u8>),
     /// Fails every write with this text.
     Fail(&'a str),
@@ -79,7 +80,7 @@ impl TlsStream for MemoryStream<'_> {
     }
 }
 
-/// Stands in for the TLS handshake that the token of an encrypted connection insists on.
+/// A no-op TLS handshake, needed because the cancel token of an encrypted connection requires TLS.
 struct Unencrypted;
 
 impl<'a> TlsConnect<MemoryStream<'a>> for Unencrypted {

@@ -52,8 +52,8 @@ impl Canceller {
 
 /// Connects to the first suitable host, and spawns the connection's task on the current arbiter.
 ///
-/// Dropping the future closes the socket, and moves the host that it was waiting for to the end of
-/// the order.
+/// Dropping the future closes the socket, and makes the pending host the last to be tried next
+/// time.
 ///
 /// # Errors
 ///

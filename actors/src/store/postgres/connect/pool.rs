@@ -44,8 +44,8 @@ pub(in super::super) async fn take(pool: &Pool) -> Result<Object, String> {
 
 /// Sends a cancel request for a connection of a pool, and gives up after [`CONNECT_WAIT`].
 pub(in super::super) async fn cancel(options: &PostgresOptions, token: CancelToken) {
-    // The TLS files can be unusable while a connection is open only if it is unencrypted, or if they
-    // are being replaced. The request is then lost, like any that does not reach the server.
+    // An open connection has unusable TLS files only if it is unencrypted or the files are being
+    // replaced. In the second case the cancel request is lost, as if it had not reached the server.
     let tls = tls::connector(&options.security).or_else(|_| tls::unused());
     if let Ok(tls) = tls {
         let _ = timeout(CONNECT_WAIT, token.cancel_query(tls)).await;

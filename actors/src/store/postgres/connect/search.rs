@@ -1,4 +1,4 @@
-//! Tries the hosts and their addresses in turn, until one is the kind of server that was asked for.
+//! Tries the hosts and their addresses in order, until it finds a server of the requested kind.
 
 use std::time::Duration;
 
@@ -50,10 +50,10 @@ pub(super) fn search(options: &PostgresOptions) -> BoxFuture<'_, Result<Login, F
 struct Search<'a> {
     options: &'a PostgresOptions,
     password: Option<Vec<u8>>,
-    /// A connection that will do if no server of the preferred kind is found.
+    /// The fallback connection, used if no server of the preferred kind is found.
     second_best: Option<Login>,
     failures: Vec<String>,
-    /// Whether no server has rejected the login.
+    /// `true` as long as no server has rejected the login.
     is_transient: bool,
 }
 

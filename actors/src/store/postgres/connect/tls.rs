@@ -23,7 +23,7 @@ use super::verifier::{Trust, Verifier};
 ///
 /// # Errors
 ///
-/// Returns the parameter whose file cannot be used, and why.
+/// The error names the parameter whose file is unusable, and the reason.
 pub(super) fn connector(security: &Security) -> Result<MakeRustlsConnect, String> {
     let provider = provider();
     let versions = [(security.allows_tls12, &TLS12), (security.allows_tls13, &TLS13)];
@@ -51,7 +51,8 @@ pub(super) fn connector(security: &Security) -> Result<MakeRustlsConnect, String
     };
     config.enable_sni = security.sends_name;
     if security.negotiation == SslNegotiation::Direct {
-        // Without the usual request for TLS, the server needs this to recognize its protocol.
+        // Direct TLS skips the `SSLRequest` message, so the server needs ALPN to recognize the
+        // protocol.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
     }
     Ok(MakeRustlsConnect::new(config))
@@ -73,7 +74,8 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Returns what the server's certificate is verified against, or `None` if it is not verified.
+/// Returns the trust settings for verifying the server's certificate, or `None` if verification is
+/// off.
 fn trust(security: &Security, provider: &Arc<CryptoProvider>) -> Result<Option<Trust>, String> {
     let usual = security.default_file("root.crt").filter(|_| security.mode >= Mode::Require);
     let roots = match (security.roots.clone().or(usual.map(Roots::File)), security.mode) {
@@ -97,7 +99,7 @@ fn trust(security: &Security, provider: &Arc<CryptoProvider>) -> Result<Option<T
             }
         }
         Roots::System => {
-            // Some of the system's certificates may be unreadable, and none of those needed.
+            // Skip system certificates that cannot be parsed, since they may not be needed.
             store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if store.is_empty() {
                 return Err(

@@ -1,7 +1,8 @@
 //! Verifies a server's certificate as far as `sslmode` requires.
 //!
-//! rustls follows the rules of the public web. libpq also accepts the certificates that the recipes in
-//! PostgreSQL's manual produce: X.509 version 1, self-signed, or named only by their common name.
+//! rustls follows the Web PKI rules. Like libpq, this verifier also accepts the certificates that
+//! the recipes in PostgreSQL's manual produce: X.509 version 1, self-signed, or named only by their
+//! common name.
 //!
 //! Invariant: in every mode, the server proves that it has the key of the certificate that it presents.
 //! Channel binding depends on this.

@@ -34,7 +34,8 @@ pub(super) struct Call<'a> {
     rare: Option<String>,
     new_jobs: Option<String>,
     arguments: Vec<&'a str>,
-    /// The stamp before those of the starts, which the stamps of the claim follow.
+    /// The stamp just before the first start's stamp. The claim's stamps follow those of the
+    /// starts.
     start_stamp: i64,
     starts: Claims,
     ends: Ends<'a>,
@@ -97,7 +98,7 @@ impl<'a> Ends<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Collects requests that [fit together](Change::fits).
+    /// Builds the parameters from requests that [fit in one exchange](Change::fits).
     pub(super) fn new(
         database: &Database,
         changes: &'a [Change],

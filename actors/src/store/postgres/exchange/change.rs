@@ -21,7 +21,8 @@ pub(in super::super) enum Change {
 }
 
 impl Change {
-    /// Returns the node that makes the request. A result needs none, because its token fences it.
+    /// Returns the node that makes the request. A `Finish` has no owner, because its fencing tokens
+    /// protect it.
     pub(super) fn owner(&self) -> Option<&Owner> {
         match self {
             Self::Insert(asked) => Some(&asked.request.owner),
@@ -62,7 +63,8 @@ impl Waits for Change {
     }
 }
 
-/// Returns `true` if any job of the request is to be claimed, in which case all need the lease.
+/// Returns `true` if the insert claims any of its jobs. The whole insert then requires a live
+/// lease.
 pub(super) fn needs_lease(insert: &Insert) -> bool {
     insert.jobs.iter().any(|job| job.claim)
 }

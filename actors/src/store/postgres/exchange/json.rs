@@ -43,7 +43,7 @@ pub(in super::super) struct JobRow<'a> {
     /// Set on the first job of an exchange that has nothing but plain inserts.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_plain: bool,
-    /// Omitted for the node that inserts the job.
+    /// Omitted if the job's affinity is the inserting node.
     #[serde(skip_serializing_if = "Option::is_none")]
     affinity: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -171,8 +171,8 @@ pub(super) fn relate<'a>(jobs: &[&NewJob], rows: &mut [JobRow<'a>]) -> Vec<Relat
     if !jobs.iter().any(|job| is_related(job)) {
         return Vec::new();
     }
-    // The server substitutes the holder of a unique key for a prerequisite that it does not insert.
-    // It also treats a prerequisite as missing unless that job was stored before its dependant.
+    // If a prerequisite is a duplicate, the server substitutes the holder of its unique key. The
+    // server treats a prerequisite as missing unless it was stored before its dependant.
     let (mut related, mut positions) = (Vec::new(), HashMap::<JobId, usize>::new());
     for (at, job) in jobs.iter().enumerate() {
         let after = job.spec.terms.prerequisites().iter().map(|other| {
@@ -203,7 +203,8 @@ pub(in super::super) struct AddedJobs<'a> {
 }
 
 impl<'a> AddedJobs<'a> {
-    /// With `awaited`, whatever finishes one of the jobs also settles it.
+    /// Builds the parameters. If `awaited` is set, any request that finishes one of the jobs also
+    /// settles it.
     pub(in super::super) fn new(new: &'a [NewJob], awaited: bool) -> Self {
         let row = |job: &'a NewJob| {
             let affinity = Some(job.affinity.as_str());
@@ -228,7 +229,7 @@ pub(super) fn debounced(rows: &[JobRow<'_>]) -> Vec<Debounced> {
     rows.map(|(position, row)| Debounced { position, id: row.id }).collect()
 }
 
-/// A claim that the node takes over from `node`, which may be itself.
+/// A claim that this node takes over from `node`. The two can be the same node.
 #[derive(Serialize)]
 pub(super) struct Taken<'a> {
     pub(super) id: Uuid,
@@ -267,7 +268,7 @@ pub(super) struct Undo {
     pub(super) last: i64,
 }
 
-/// A number of consecutive new jobs that are alike to mesh-wide limits.
+/// A run of consecutive new jobs to which the same mesh-wide limits apply.
 #[derive(PartialEq, Serialize)]
 pub(super) struct Demand<'a> {
     jobs: usize,
@@ -289,14 +290,14 @@ pub(super) fn demands<'a>(rows: &[JobRow<'a>]) -> Vec<Demand<'a>> {
         handler,
     };
     let runs = || rows.chunk_by(|a, b| of(a) == of(b));
-    // A job that inherits its queue gets it on the server.
+    // An inherited queue is known only to the server, so such jobs cannot be summarized here.
     let is_useful = rows.len() > INSERT_APART
         && runs().count() <= DEMANDS_MAX
         && rows.iter().all(|row| row.inherits.is_none());
     runs().take_while(|_| is_useful).map(|run| Demand { jobs: run.len(), ..of(&run[0]) }).collect()
 }
 
-/// The lists that most exchanges lack.
+/// The rarely used parameters of an exchange.
 #[derive(Default, Serialize)]
 pub(super) struct Rare<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -311,7 +312,8 @@ pub(super) struct Rare<'a> {
     pub(super) released: Vec<Released>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) reassigned: Vec<Reassigned<'a>>,
-    /// The logs of failed attempts, by the positions of their ends.
+    /// The logs of failed attempts, keyed by the attempt's position among the exchange's
+    /// completions.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) logs: BTreeMap<usize, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -333,7 +335,7 @@ pub(super) struct ClaimRow<'a> {
     /// The queues whose jobs are skipped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     queues: Vec<&'a str>,
-    /// The tenants whose jobs are skipped, alone or as `HANDLER TENANT`.
+    /// The tenants whose jobs are skipped: `TENANT` for all handlers, or `HANDLER TENANT` for one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
     /// Whether jobs that are suspected of crashing a node are skipped.
@@ -344,31 +346,32 @@ pub(super) struct ClaimRow<'a> {
     by_age: bool,
     /// Whether the claim may start jobs that have a serial or unique key.
     starts_serial: bool,
-    /// The batch handlers, whose jobs the claim does not start unless they have a serial key.
+    /// The batch handlers. The claim starts their jobs only if the jobs have a serial key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gathered: Vec<&'a str>,
-    /// If the claim leaves places to rivals, the lanes to which it does not, as `HANDLER QUEUE`.
+    /// Set if the claim yields permits to rivals. Lists the lanes that it does not yield to, as
+    /// `HANDLER QUEUE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     yields_except: Option<Vec<String>>,
-    /// How long a job with a key is left to the node that it has affinity to.
+    /// How long a job with a routing key is reserved for its affinity node.
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_ms: Option<i64>,
-    /// The size up to which older such jobs may fill the claim.
+    /// The claim takes jobs whose reservation has expired only until it has this many jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     need: Option<usize>,
-    /// How long a job that SQL enqueued for another node is left to that node.
+    /// How long a job that was enqueued through SQL for another node is reserved for that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) patience_ms: Option<i64>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) has_tidied: bool,
-    /// Whether a turn has advanced a serial key since the last claim.
+    /// Whether a turn or a serial chunk has advanced a serial key since the last claim.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_advanced: bool,
 }
 
 impl<'a> ClaimRow<'a> {
     pub(super) fn new(ClaimDue { max, start, except, .. }: &'a ClaimDue) -> Self {
-        // No claim has room for a longer turn.
+        // A tenant's share of one rotation cannot exceed the largest claim.
         let capped = |weight: u32| weight.clamp(1, CLAIM_MAX as u32);
         let weight = capped(except.options.others.share());
         let weights = except.options.named.iter();

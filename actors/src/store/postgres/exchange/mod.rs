@@ -3,9 +3,9 @@
 //! The requests of a batch are concurrent, so the server may apply them in any order. A request that
 //! needs a lease changes nothing if its owner has none.
 //!
-//! If the reply is lost, the same call is repeated. If that is impossible before the deadline, the
+//! If the reply is lost, the same call is retried. If no retry succeeds before the deadline, the
 //! callers get an error and run none of the jobs. The server may have claimed or started them
-//! anyway, so the next exchange undoes whatever bears the stamps of this one.
+//! anyway, so the next exchange undoes all claims and starts that carry this exchange's stamps.
 
 mod call;
 mod change;
@@ -64,12 +64,12 @@ pub(super) async fn exchange(
                 }
                 batches.extend((!rest.is_empty()).then_some(rest));
             }
-            // The fault may lie with one request, which must not fail the others.
+            // One bad request must not fail the others, so retry each separately.
             Err(_) if batch.len() > 1 && session.is_connected() && !tries.is_in_doubt => {
                 batches.extend(batch.into_iter().map(|change| vec![change]));
             }
             Err(error) => match (&error, &mut batch[..]) {
-                // The jobs together exceed the size of one reply.
+                // The claimed jobs are too large for one reply, so claim fewer.
                 (StoreError::Unusable(_), [Change::ClaimDue(asked)])
                     if asked.request.0.max > 256 =>
                 {

@@ -1,4 +1,4 @@
-//! Marks claimed jobs with what they take from mesh-wide limits.
+//! Marks claimed jobs with the permits that they hold under mesh-wide limits.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -11,7 +11,7 @@ use meshwork_protocol::store::mesh_limits::LimitScope;
 pub(super) struct Permits {
     /// The gates of the jobs that an exchange has given to its node.
     pub(super) gates: HashSet<String>,
-    /// Those that its claim has exhausted.
+    /// The gates that the exchange's claim has exhausted.
     pub(super) scarce: HashSet<String>,
 }
 

@@ -19,12 +19,13 @@ use crate::store::postgres::history::Reached;
 use crate::store::postgres::rows::{RowError, Whole, job_id, list, unsigned};
 use crate::store::postgres::{affinity, notices};
 
-/// What an exchange did.
+/// The decoded reply to an exchange.
 #[derive(Default)]
 pub(super) struct Reply {
     is_live: bool,
     inserted: std::vec::IntoIter<Inserted>,
-    /// The new token, and the job if it was asked for, by position.
+    /// The claims that were taken over, by position: each with its new token, and with the job if
+    /// it was requested.
     taken: HashMap<i64, (FencingToken, Option<ClaimedJob>)>,
     last_taken: i64,
     released: Done,
@@ -45,7 +46,8 @@ pub(super) struct Reply {
     memory: Option<String>,
 }
 
-/// The positions of the claims that were changed, read in the order of the requests.
+/// The positions of the claims that the exchange changed, with a cursor that consumes them in
+/// request order.
 #[derive(Default)]
 struct Done {
     positions: HashSet<i64>,
@@ -192,7 +194,7 @@ impl Reply {
                 Change::ClaimDue(asked) => {
                     let jobs = std::mem::take(&mut self.claimed);
                     let left = std::mem::take(&mut self.left);
-                    // A timer is no evidence of a commit, because its actor deletes it.
+                    // A timer cannot serve as evidence of a commit, because its actor deletes it.
                     let first = jobs.iter().find(|it| !it.spec.is_timer());
                     note(first.map(ClaimedJob::claim), Reached::Stored);
                     let claimed = Claimed { jobs, left, rivals: std::mem::take(&mut self.rivals) };
@@ -259,7 +261,7 @@ impl Reply {
         if self.is_live { Ok(response) } else { Err(StoreError::LeaseLost(owner.clone())) }
     }
 
-    /// Returns those of the next claims that were taken over.
+    /// Consumes the results for `claims`, and returns the claims that were taken over.
     fn taken(&mut self, claims: &[Claim]) -> Vec<Transferred> {
         let taken = |claim: &Claim| {
             self.last_taken += 1;

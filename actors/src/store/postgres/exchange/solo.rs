@@ -1,6 +1,7 @@
-//! Sends an exchange of one new job or one success by a cheaper call (`solo.sql`).
+//! The fast path for an exchange that contains only one new job or one success (`solo.sql`).
 //!
-//! The call has the same effect and the same stamp, so `meshwork.exchange` can repeat it.
+//! The fast path has the same effect and stamp as `meshwork.exchange`, so a retry can use that
+//! function.
 
 use meshwork_protocol::id::FencingToken;
 use meshwork_protocol::job::Disposition;
@@ -17,7 +18,8 @@ use crate::store::postgres::step::step;
 const INSERT: &str = "SELECT meshwork.solo_insert($1, $2, $3, $4, $5, $6, $7, $8)";
 const SUCCESS: &str = "SELECT meshwork.solo_success($1, $2, $3, $4, $5, $6, $7)";
 
-/// Returns `None` if nothing has changed, and `call` has to be sent.
+/// Tries the fast path. Returns `None` if it changed nothing, in which case the caller must send
+/// `call`.
 pub(super) async fn send(
     link: &Link,
     call: &Call<'_>,

@@ -10,7 +10,7 @@ use crate::platform::network::HAS_UNIX_SOCKETS;
 
 const PORT_DEFAULT: u16 = 5432;
 
-/// Bounds the record of attempts, because a host name may resolve to new addresses for ever.
+/// The maximum number of remembered outcomes. A host name may keep resolving to new addresses.
 const OUTCOMES_MAX: usize = 256;
 
 /// The folders in which distributions, and PostgreSQL's own build, put the server's socket.
@@ -55,7 +55,7 @@ pub(in super::super) enum Target {
     PreferStandby,
 }
 
-/// How an attempt to connect ended. Hosts are tried in this order.
+/// The outcome of a connection attempt. Hosts are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) enum Outcome {
     Connected,

@@ -51,7 +51,7 @@ const SUPPORTED: &[(&str, Option<&str>)] = &[
     ("password_file", None),
 ];
 
-/// A parameter that is refused, unless its value asks for nothing that is missing.
+/// An unsupported parameter. It is refused unless its value is listed in `harmless`.
 struct Unsupported {
     key: &'static str,
     variable: Option<&'static str>,
@@ -160,7 +160,8 @@ impl Parameters {
         self.text(key).map(PathBuf::from)
     }
 
-    /// Returns a whole number, unless it is zero or negative, which selects the default.
+    /// Parses an integer parameter. Returns `None`, which selects the default, if the value is
+    /// missing, zero or negative.
     pub(super) fn positive(&self, key: &str) -> Result<Option<u32>, String> {
         let Some(text) = self.text(key) else { return Ok(None) };
         let number: i64 = text.trim().parse().map_err(|_| self.invalid(key, "a whole number"))?;

@@ -208,7 +208,7 @@ impl PostgresOptions {
 ///
 /// # Errors
 ///
-/// Returns the rule for such names.
+/// Returns a message that states the naming rule.
 pub fn check_schema(schema: &str) -> Result<(), String> {
     if RESERVED_WORDS.split_whitespace().any(|word| word == schema) {
         return Err(format!(

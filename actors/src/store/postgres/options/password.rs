@@ -77,7 +77,8 @@ impl Password {
     ///
     /// # Errors
     ///
-    /// Returns why the file has no password, which matters only if the server asks for one.
+    /// The error explains why no password was found. It matters only if the server requests a
+    /// password.
     pub(in super::super) fn look_up(
         &self,
         host: &Host,

@@ -20,7 +20,7 @@ const ESCAPED: &AsciiSet =
 pub(super) struct Parsed {
     /// An equivalent URL without the password.
     pub(super) public: String,
-    /// The parameters other than the password. Of two with the same key, the later one counts.
+    /// The parameters other than the password. If a key is repeated, the last value wins.
     pub(super) pairs: Vec<(String, String)>,
     pub(super) password: Option<Vec<u8>>,
 }
@@ -46,7 +46,8 @@ pub(super) fn parse(text: &str) -> Result<Parsed, String> {
         None if text.split_once('=').is_some_and(|(key, _)| is_keyword(key.trim())) => pairs(text)?,
         None => return Err(format!("the URL does not begin with postgres://; {FORMS}")),
     };
-    // The password would be shown as a part of the database's name or of another value.
+    // Reject a misplaced `password=`, which would be displayed as part of the database name or
+    // another value.
     let public = percent_decode_str(&parsed.public).decode_utf8_lossy().to_lowercase();
     // `sslpassword` is refused later, by name.
     let has_key_password =
@@ -187,7 +188,8 @@ fn decode(text: &str, what: &str) -> Result<String, String> {
     decoded.map(Into::into).map_err(|_| format!("{what} is not valid UTF-8"))
 }
 
-/// Names an unknown key, unless it is so unlike a key that it may contain a secret.
+/// Returns the error for an unknown key. A malformed key is not quoted, because it may contain a
+/// secret.
 fn unknown(key: &str) -> String {
     if key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         format!("unknown option `{key}`")

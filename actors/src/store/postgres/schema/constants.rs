@@ -14,7 +14,7 @@ use crate::store::limits::{LOCK_WAIT, MIGRATION_LOCK_WAIT, NOTIFIED_MESSAGES_MAX
 
 fn value(name: &str) -> Option<&'static dyn Display> {
     Some(match name {
-        // `state`. A running job is claimed and has a value in `started`, so that starting a job
+        // Values of `state`. A running job is `CLAIMED` with `started` set, so that starting a job
         // changes no indexed column.
         "SCHEDULED" => &const { JobState::Scheduled.number() },
         "QUEUED" => &const { JobState::Queued.number() },
@@ -26,9 +26,9 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "UNFINISHED" => &"0, 1, 2, 5",
         "FINISHED" => &"4, 6, 7",
 
-        // `due_by` is the clock of `due_ms`, plus flags for what else the job waits for. A search
-        // for due jobs asks for a bare clock, and so skips every job with a flag. `expires_by` is
-        // only a clock.
+        // `due_by` holds the clock of `due_ms`, plus a flag for each other condition that the job
+        // waits for. A search for due jobs matches the plain clock values, and so skips every
+        // flagged job. `expires_by` holds only a clock.
         "WALL_CLOCK" => &0,
         "STEADY_CLOCK" => &1,
         "CLOCK_BIT" => &1,
@@ -36,9 +36,10 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "BEHIND" => &2,
         // The job has prerequisites that have not finished.
         "BLOCKED" => &4,
-        // A whole value: a debounced job that is not the front leader of its key.
+        // A complete value, not a flag: a debounced job that is not the first leader of its key.
         "HIDDEN" => &3,
-        // A whole value: a due job that was set aside because its limit key had no room.
+        // A complete value, not a flag: a due job that was set aside because its limit key had no
+        // free permit.
         "PARKED" => &9,
 
         // The parcels between unlinked nodes.
@@ -58,7 +59,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "REPLACED" => &2,
         "DEAD_LEADER" => &3,
 
-        // `limit_scopes` has a bit for each scope with a rule, and four places higher one for each with a rate.
+        // In `limit_scopes`, bits 0 to 3 mark the scopes that have a rule, and bits 4 to 7 those
+        // that have a rate.
         "KEY_LIMITS" => &0b0001,
         "TENANT_LIMITS" => &0b0010,
         "QUEUE_LIMITS" => &0b0100,
@@ -74,7 +76,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
         "TIMER" => &"(timer)",
         "FIRED" => &"(fired)",
 
-        // A transaction that commits within this time of its insert adds no job below a floor.
+        // How far a floor (the lower bound of a search for jobs) lags. A transaction that commits
+        // within this time of its insert adds no job below a floor.
         "FLOOR_LAG_MS" => &250,
         // A claim ends after this many selections in which a gate rejected jobs.
         "REJECTIONS_MAX" => &64,
@@ -85,8 +88,8 @@ fn value(name: &str) -> Option<&'static dyn Display> {
             &"SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off \
               SET plan_cache_mode = force_generic_plan"
         }
-        // For functions that read queued jobs. If few were queued at the last ANALYZE, the planner would as soon read
-        // and sort all of the wrong one of their two indexes.
+        // For functions that read queued jobs, which have two indexes. If few jobs were queued at
+        // the last ANALYZE, the planner might otherwise read the whole wrong index and sort it.
         "INDEX_ORDER" => &"SET enable_sort = off",
         // Makes every join one lookup per row.
         "LOOKUP_JOINS" => {

@@ -5,10 +5,11 @@
 //! [constants]. `jobs` holds the data of each job that rarely or never changes. `job_states` is narrow
 //! and holds the mutable state under the same `id`.
 //!
-//! The files in `migrations` change tables and data, and the effect of a released one is frozen.
-//! The files in `functions` define each function, type, trigger and view once, in its current form.
-//! They are the end of the newest migration, so changing them after a release takes a new one.
-//! The files in `upgrade` surround every migration, and take care of locks, owners and privileges.
+//! The files in `migrations` change tables and data. The effect of a released migration must not
+//! change. The files in `functions` define each function, type, trigger and view once, in its
+//! current form. They run at the end of the newest migration, so changing them after a release
+//! requires a new migration. The files in `upgrade` run before and after every migration, and
+//! handle locks, owners and privileges.
 //!
 //! Nodes of the previous release keep working during and after a migration. It therefore only adds
 //! to the tables, and every function that those nodes call keeps its signature. An index on an
@@ -19,7 +20,7 @@ mod constants;
 
 use super::options::SCHEMA_DEFAULT;
 
-/// One step from a schema version to the next.
+/// An upgrade from one schema version to the next.
 #[derive(Clone, Copy, Debug)]
 pub enum Migration {
     /// Scripts that run in a transaction.
@@ -28,15 +29,16 @@ pub enum Migration {
     Index {
         /// The name of the index.
         name: &'static str,
-        /// What follows `ON` in its definition.
+        /// The part of the index definition after `ON`.
         on: &'static str,
     },
     /// Scripts that need indexes on columns of the previous version.
     ///
-    /// An upgrade from that version builds the indexes first, without blocking writes. One from an
-    /// earlier version builds them in its transaction, because only the newest version has functions.
+    /// An upgrade from the previous version builds the indexes first, without blocking writes. An
+    /// upgrade from an earlier version builds them inside its transaction: it cannot commit an
+    /// intermediate version, because only the newest version has functions.
     Indexed {
-        /// The name of each index, and what follows `ON` in its definition.
+        /// Each index's name, and the part of its definition after `ON`.
         indexes: &'static [(&'static str, &'static str)],
         /// Scripts that run in a transaction.
         scripts: &'static [&'static str],
@@ -56,7 +58,7 @@ const FLOW_INDEXES: &[(&str, &str)] = &[
         "meshwork.steps ((job::text || CASE WHEN strpos(awaits, chr(10)) = 0 THEN awaits ELSE '' END) \
          COLLATE \"C\", (token + 0)) WHERE awaits IS NOT NULL",
     ),
-    // Only the migration reads this one, and then drops it.
+    // A temporary index, which the migration uses and then drops.
     (
         "ties_by_time",
         "meshwork.mail ((coalesce(ready_ms, at_ms))) WHERE source NOT LIKE 'signal %'",

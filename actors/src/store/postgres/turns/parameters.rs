@@ -1,7 +1,7 @@
 //! Builds the parameters of `meshwork.close_turns`.
 //!
-//! States, calls and results travel in arrays, which the server does not have to parse. Every
-//! other list names its turns by their positions, which count from 1.
+//! States, calls and results are sent as arrays, which the server does not have to parse. The other
+//! lists refer to turns by their 1-based positions.
 
 use std::borrow::Cow;
 
