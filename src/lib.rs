@@ -306,9 +306,11 @@ pub use node::Schedule;
 pub use node::{Mesh, MeshBuilder, ShutdownReport, Singleton, SingletonContext, StartError, Store};
 pub use outcome::{JobFailed, Outcome};
 
-// Released paths of the items that are documented in a module. They stay, and the list never grows.
-// A hidden path counts as public API for cargo-semver-checks only if it is also deprecated. rustc does
-// not warn about a deprecated re-export.
+// The released root paths of items that are now documented in a topic module. Never remove one, and
+// add no new ones.
+//
+// They are deprecated because cargo-semver-checks would not otherwise count a hidden path as public
+// API. rustc does not warn about a deprecated re-export.
 #[doc(hidden)]
 #[deprecated(since = "0.1.3", note = "moved to `meshwork::admin`")]
 pub use admin::{
@@ -397,7 +399,7 @@ pub use stores::{Durability, SqliteOptions};
 #[deprecated(since = "0.1.3", note = "moved to `meshwork::stores`")]
 pub use stores::{PostgresOptions, UrlError};
 
-// The result of the deprecated `Mesh::job`, and what the binary needs from the library.
+// The types that the deprecated `Mesh::job` returns, and the internals that the binary uses.
 #[doc(hidden)]
 pub use meshwork_protocol::released::{JobRecord, JobSpec, Terms};
 #[cfg(feature = "cli")]

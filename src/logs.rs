@@ -22,7 +22,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// A longer value would displace many other events.
+/// The maximum length of a field's value. A longer value would displace many other events.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// Returns a layer that keeps the last 8 KiB of each attempt's events, with values cut to 1 KiB.

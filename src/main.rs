@@ -17,7 +17,8 @@ mod cli;
 mod demo;
 
 fn main() -> ExitCode {
-    // The demo starts its nodes so. It is no command of the parser, which would suggest and complete it.
+    // The demo starts its nodes with `demo-node`. It is not a clap subcommand, because clap would
+    // offer it in suggestions and completions.
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     if let [role, setup] = &words[..]
         && role == "demo-node"
@@ -31,7 +32,8 @@ fn main() -> ExitCode {
     logged(log_format, matches!(command, Command::Node(_)), || run(command))
 }
 
-/// Help fits its terminal by itself; errors do not.
+/// Prints a clap error or help text, and exits. Clap wraps help to the terminal's width, but errors
+/// need wrapping here.
 fn refuse(error: &clap::Error) -> ! {
     if !error.use_stderr() {
         error.exit();
@@ -54,7 +56,8 @@ fn logged(format: LogFormat, is_node: bool, run: impl FnOnce() -> ExitCode) -> E
     code
 }
 
-/// What was wrong may be the URL of a database, with its password, or a key.
+/// Redacts the offending argument in a clap error if it may be a key, or a database URL with a
+/// password.
 fn without_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand]
     {

@@ -27,11 +27,12 @@ use crate::cli::schedules::args::SchedulesArgs;
 use crate::cli::settings::{self, SettingFlags};
 use crate::cli::sim::args::SimArgs;
 
-/// Jobs of a demo that was given no folder.
+/// The default number of jobs in a demo that was given no path.
 pub(crate) const JOBS_DEFAULT: u32 = 4_000;
-/// Jobs of a demo of two tenants: 100 of the small one alone, then 100 beside 10,000 of the large one.
+/// The default number of jobs with `--tenants`: 100 for the small tenant alone, then another 100
+/// alongside the large tenant's 10,000.
 pub(crate) const TENANTS_JOBS_DEFAULT: u32 = 10_200;
-/// Most jobs of one demo: the parent keeps a row of each in memory.
+/// The maximum number of jobs in a demo. The parent process keeps a row for each job in memory.
 pub(crate) const JOBS_MAX: u32 = 1_000_000;
 
 /// The parsed command line.
@@ -110,7 +111,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// What is run without a command.
+    /// Returns the command that runs if the command line names none.
     pub(crate) fn default_demo() -> Self {
         let cli = Cli::parse_from(["meshwork", "demo"]);
         cli.command.expect("a command was given")

@@ -15,23 +15,24 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use crate::cli::args::WhichNode;
 use crate::cli::output;
 
-/// Time for a node to accept the connection and to answer.
+/// The timeout for a node to accept the connection and respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs a command that only asks.
+/// Runs a client command on a single-threaded runtime and returns its exit code.
 pub(crate) fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     output::exit_code(runtime.map_err(|e| e.to_string()).and_then(|it| it.block_on(command)))
 }
 
-/// A connection whose request was answered; a watcher reads on.
+/// A control connection that has received its first response. `--watch` keeps reading events from
+/// it.
 pub(crate) struct Client {
     path: PathBuf,
     stream: BufReader<ClientStream>,
 }
 
 impl Client {
-    /// Sends one request. Where the answer is an error, that is the error.
+    /// Connects to the node and sends one request. An error response is returned as `Err`.
     pub(crate) async fn ask(
         node: &WhichNode,
         request: Request,
@@ -56,7 +57,8 @@ impl Client {
         timeout(ANSWER_LIMIT, asked).await.map_err(|e| nobody(&e))?
     }
 
-    /// The next line with its end, whenever it comes; `None` when the node has closed the connection.
+    /// Waits for the next line, without a timeout, and returns it with its newline. Returns `None`
+    /// if the node closed the connection.
     pub(crate) async fn line(&mut self) -> Result<Option<Vec<u8>>, String> {
         let mut line = Vec::new();
         let read = read_line(&mut self.stream, &mut line).await;
@@ -64,7 +66,7 @@ impl Client {
         Ok(read.map_err(|e| nobody(&self.path, &e))?.map(|()| line))
     }
 
-    /// The error for an answer to something else.
+    /// Returns the error message for a response that does not match the request.
     pub(crate) fn unexpected(&self, response: &Response) -> String {
         nobody(&self.path, &format_args!("unexpected response {response:?}"))
     }
@@ -77,7 +79,7 @@ fn nobody(path: &Path, error: &dyn Display) -> String {
     )
 }
 
-/// The one socket in the runtime folder.
+/// Returns the only socket in the runtime directory, or an error if there are none or several.
 fn only_socket(folder: &Path) -> Result<PathBuf, String> {
     let shown = folder.display();
     let none = || {
@@ -89,7 +91,7 @@ fn only_socket(folder: &Path) -> Result<PathBuf, String> {
         .filter(|path| path.extension().is_some_and(|e| e == "sock"))
         .collect();
     if sockets.len() > 1 {
-        // A node that was killed leaves its socket.
+        // A killed node leaves a stale socket file behind.
         sockets.retain(|path| local_socket::is_listening(path));
     }
     sockets.sort();

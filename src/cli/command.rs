@@ -26,14 +26,15 @@ use crate::cli::systemd;
 
 /// `EX_DATAERR` of `sysexits.h`: no further attempt will help.
 const EXIT_PERMANENT: i32 = 65;
-/// The end of stderr that is kept: with the status it fits into the 4 KiB of an error.
+/// How many trailing bytes of stderr are kept. Together with the exit status, they fit the 4 KiB
+/// limit of an error.
 const STDERR_BYTES: usize = 3 << 10;
 /// How long the children of a command that has exited may keep its output open. A filter such as `tee`
 /// needs this time to forward the rest, and a background process delays the job by this much.
 const FORWARD_LIMIT: Duration = Duration::from_secs(5);
 /// How long output is read after the group was killed. A process that left the group may keep it open.
 const LINGER: Duration = Duration::from_secs(1);
-/// After which a job is begun again for which there was no process.
+/// The delay before a job is retried if its process could not be spawned.
 const SPAWN_PAUSE: Duration = Duration::from_secs(5);
 
 /// The running commands of a node.
@@ -59,7 +60,8 @@ impl Commands {
         let node = run.commands.iter().fold(node, |node, run| {
             let (command, drain) = (run.command.clone(), drain.clone());
             let handler = move |job, cx| attempt(command.clone(), limit, drain.clone(), job, cx);
-            // The node would drop the attempt at its timeout, and stderr with it.
+            // The handler enforces the timeout itself. If the node did, it would drop the attempt
+            // and lose the captured stderr.
             node.job_named(run.kind.as_str(), handler, commands::self_timed())
         });
         (node, Self { drain, grace })
@@ -79,7 +81,7 @@ impl Commands {
     }
 }
 
-/// Any arguments.
+/// A job whose arguments are arbitrary JSON.
 #[derive(Serialize, Deserialize)]
 struct Json(Box<RawValue>);
 
@@ -117,7 +119,7 @@ async fn attempt(
 ) -> Result<Box<RawValue>, JobError> {
     let spawned = spawn(&command, &cx).await;
     let mut group = spawned.map_err(|error| {
-        // The machine's fault, not the job's.
+        // A failure to spawn is the machine's fault, not the job's.
         tracing::warn!(
             %error,
             runbook = "docs/RUNBOOK.md#system-limits",

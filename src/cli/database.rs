@@ -14,33 +14,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::output;
 
-/// Names the database of a node where no flag does, and that of a command too.
+/// The environment variable that names the database of a node or command if no flag does.
 const VARIABLE: &str = "MESHWORK_STORE";
 /// The variable of the setting `password_file`, which applies to commands as it does to nodes.
 const PASSWORD_FILE_VARIABLE: &str = "MESHWORK_PASSWORD_FILE";
-/// The file of nodes and commands that are given no other.
+/// The default SQLite file of nodes and commands.
 pub(crate) const FILE_DEFAULT: &str = "meshwork.db";
 
 /// The result of a command's work, whose error is shown to the user.
 pub(crate) type Fallible<T> = Result<T, Box<dyn Error>>;
 
-/// The database that `--db` names. Its text has no password, and neither has what is serialized.
+/// The database that `--db` names. Its displayed and serialized forms omit the password.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) enum Database {
     /// A SQLite file.
     Sqlite(PathBuf),
-    /// One of a PostgreSQL server.
+    /// A PostgreSQL database.
     Postgres(Box<PostgresOptions>),
 }
 
-/// Whether a database is made, or its tables are, where they are not there or are older.
+/// Whether opening a database may create it or upgrade its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Make {
-    /// For those who run nodes on it.
+    /// Create or upgrade the database. Used by commands that run nodes on it.
     Yes,
-    /// For those who look into that of others: a name that is misspelled makes no empty one, and older nodes
-    /// are not locked out.
+    /// Use the database as it is, so that a misspelled name does not create an empty database, and
+    /// an upgrade does not lock out older nodes.
     No,
 }
 
@@ -65,7 +65,7 @@ impl FromStr for Database {
                     .into(),
             );
         }
-        // What is no file is told by the same words as a node's setting is.
+        // Parse as a `Store`, so that an invalid value gets the same error as in a node's settings.
         text.parse::<Store>().map(|_| Self::Sqlite(text.into()))
     }
 }
@@ -118,7 +118,7 @@ impl Database {
         }))
     }
 
-    /// The store of a node that keeps its jobs there.
+    /// Returns the [`Store`] for a node that uses this database.
     pub(crate) fn store(&self) -> Store {
         match self {
             Self::Sqlite(path) => Store::sqlite(path),
@@ -126,7 +126,7 @@ impl Database {
         }
     }
 
-    /// What another process needs in its environment to open it.
+    /// Returns the environment variable that passes the database's password to another process.
     pub(crate) fn secret(&self) -> Option<(&'static str, String)> {
         match self {
             Self::Sqlite(_) => None,
@@ -134,7 +134,7 @@ impl Database {
         }
     }
 
-    /// The file, if it is one.
+    /// Returns the path of a SQLite database.
     pub(crate) fn file(&self) -> Option<&Path> {
         match self {
             Self::Sqlite(path) => Some(path),
@@ -142,7 +142,7 @@ impl Database {
         }
     }
 
-    /// The same for a process in another folder.
+    /// Makes a SQLite path absolute, for a process with another working directory.
     pub(crate) fn absolute(self) -> std::io::Result<Self> {
         Ok(match self {
             Self::Sqlite(path) => Self::Sqlite(std::path::absolute(path)?),
@@ -173,8 +173,9 @@ impl Database {
     }
 }
 
-/// Opens the database of a command, whose flag may name it, does `work` on its store, and closes it. An error
-/// is told, and the status is that of a failure; or of a wrong command line, where the environment names none.
+/// Opens the command's database, runs `work` on it, and closes it.
+///
+/// Errors are printed. The exit status is then 1, or 2 if `MESHWORK_STORE` is invalid.
 pub(crate) fn ask<F>(flag: Option<&Database>, work: F) -> ExitCode
 where
     F: AsyncFnOnce(Admin<'_>) -> Fallible<ExitCode>,
@@ -197,12 +198,13 @@ where
     let done = System::new().block_on(async {
         let client = database.open(Make::No).await?;
         let done = work(&client).await.map_err(|e| e.to_string());
-        // What was asked for has its answer, but where a signal has cut it off.
+        // No request is still in flight here, unless a signal interrupted the work.
         client.close().await;
         done
     });
     done.unwrap_or_else(|error| {
-        // Errors name the flag; without it the database is that of the variable, if there is one.
+        // Errors name `--db`. Name the environment variable instead if the database came from
+        // there.
         let error = match error.strip_prefix("--db: ") {
             Some(rest) if flag.is_none() && std::env::var_os(VARIABLE).is_some() => {
                 format!("{VARIABLE}: {rest}")

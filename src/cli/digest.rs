@@ -15,11 +15,11 @@ use xxhash_rust::xxh3::Xxh3;
 /// Bytes read at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Digest this file, then wait.
+/// A job that digests a file and then sleeps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
     pub(crate) path: FilePath,
-    /// Stands for the I/O that a real job does.
+    /// How long to sleep, to simulate the I/O of a real job.
     #[serde(default)]
     pub(crate) wait_ms: u32,
 }
@@ -29,12 +29,12 @@ impl Job for Digest {
     type Output = Answer;
 }
 
-/// What a file's bytes come to.
+/// The hash, size and line count of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     pub(crate) xxh3: Xxh3Digest,
     pub(crate) bytes: u64,
-    /// Newlines.
+    /// The number of newline characters.
     pub(crate) lines: u64,
 }
 
@@ -71,7 +71,7 @@ impl<'de> Deserialize<'de> for Xxh3Digest {
     }
 }
 
-/// A path: text where it is text, bytes where it is not.
+/// A path that is serialized as a string if it is valid UTF-8, and otherwise as bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FilePath(pub(crate) PathBuf);
 
@@ -101,12 +101,12 @@ impl<'de> Deserialize<'de> for FilePath {
     }
 }
 
-/// Reads a regular file to its end.
+/// Computes the digest of a regular file.
 ///
 /// # Errors
-/// The system's, and `InvalidInput` for what is no regular file.
+/// Returns any I/O error, or `InvalidInput` if the path is not a regular file.
 pub(crate) fn digest_file(path: &Path) -> io::Result<Answer> {
-    // A pipe put where a file was would block its opener indefinitely.
+    // Opening a FIFO that has replaced the file would block indefinitely.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
     }
@@ -130,7 +130,8 @@ pub(crate) fn digest_file(path: &Path) -> io::Result<Answer> {
     Ok(Answer { xxh3: Xxh3Digest(hash.digest()), bytes, lines })
 }
 
-/// The handler. A file that cannot be read now is not expected back: its job is not tried again.
+/// Handles a `digest` job. An unreadable file is unlikely to become readable, so the job fails
+/// permanently.
 pub(crate) async fn handle(job: Digest) -> Result<Answer, JobError> {
     let path = job.path.0;
     let shown = path.display().to_string();

@@ -12,7 +12,7 @@ use meshwork_protocol::transport::keyring::{Key, key_text};
 use crate::cli::args::KeygenArgs;
 use crate::cli::output;
 
-/// Makes the key, and writes it where it was asked for.
+/// Generates a key and writes it to stdout or to the `--out` file.
 pub(crate) fn run(args: &KeygenArgs) -> ExitCode {
     let bytes = random();
     let (id, text) = (Key::from_bytes(&bytes).id(), key_text(&bytes));
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &KeygenArgs) -> ExitCode {
 fn create(path: &Path, key: &str) -> io::Result<()> {
     let mut file = files::private_file().write(true).create_new(true).open(path)?;
     writeln!(file, "{key}").and_then(|()| file.sync_all()).inspect_err(|_| {
-        // The first error is the one to tell.
+        // Report the write error, not a failure to clean up.
         let _ = fs::remove_file(path);
     })
 }

@@ -41,7 +41,7 @@ fn entries() -> impl Iterator<Item = &'static str> {
     TOPICS.into_iter().flat_map(|page| page.split("\n## ").skip(1))
 }
 
-/// By its name, or by the link that a log has.
+/// Finds a runbook entry by its name, or by the link in a log line.
 fn entry(link: &str) -> Result<&'static str, String> {
     let name_of =
         |entry: &str| entry.lines().next().unwrap_or_default().to_lowercase().replace(' ', "-");

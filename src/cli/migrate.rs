@@ -16,8 +16,8 @@ use crate::cli::args::MigrateArgs;
 use crate::cli::database::Database;
 use crate::cli::{output, text};
 
-/// The variable of the setting `shared_file`. A store's names are final, so this command has to choose
-/// them as the nodes would.
+/// The environment variable of the setting `shared_file`. Table names cannot change later, so this
+/// command must choose the same ones as the nodes.
 const SHARED_FILE_VARIABLE: &str = "MESHWORK_SHARED_FILE";
 
 pub(crate) fn run(args: &MigrateArgs) -> ExitCode {

@@ -29,7 +29,7 @@ pub(crate) mod systemd;
 pub(crate) mod telemetry;
 pub(crate) mod text;
 
-/// Whether the environment asks for text without colors, as <https://no-color.org> has it.
+/// Returns `true` if `NO_COLOR` disables colored output. See <https://no-color.org>.
 pub(crate) fn no_color() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }

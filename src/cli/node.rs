@@ -59,7 +59,7 @@ async fn live(
     if args.http_passes.is_some() {
         require_passes().map_err(|e| format!("--http-passes: {e}"))?;
     }
-    // From here on a signal ends the node in order, also while it starts.
+    // From here on, a signal shuts the node down gracefully, even during startup.
     let mut signals =
         Signals::new().map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let reloader = Rc::new(Reloader::new(args, &builder, run).map_err(|e| not_started(e.into()))?);
@@ -77,7 +77,8 @@ async fn live(
     let mesh = tokio::select! {
         mesh = &mut start => mesh.map_err(not_started)?,
         _ = signals.next() => {
-            // Its handlers may run before a seed has answered.
+            // Handlers may already run before a seed has responded, so finish starting and then
+            // drain.
             let mesh = tokio::select! {
                 mesh = &mut start => mesh.map_err(not_started)?,
                 Ok(_) = waiting.wait_for(|is_waiting| *is_waiting) => return Ok(ExitCode::SUCCESS),
@@ -87,7 +88,8 @@ async fn live(
         }
     };
     let mut drain = meshwork::commands::watch_drain(&mesh);
-    // Whoever reads the first line may start a peer at once.
+    // Subscribe before printing the first line, because a script that reads it may start a peer at
+    // once.
     let members = mesh.events();
     output::out(&format!(
         "{}: generation {}, gossip {}, steal {}, socket {}",
@@ -97,7 +99,7 @@ async fn live(
         mesh.steal_addr(),
         socket.as_ref().map_or_else(|| "none".to_owned(), |it| it.path().display().to_string()),
     ));
-    // Until the node has drained, which /readyz tells.
+    // Keep serving until the node has drained, so that /readyz can report the drain.
     let _page = match http.map(|http| serve_page(&mesh, args, http)).transpose() {
         Ok(page) => page.inspect(|page| output::out(&format!("page {}", page.url()))),
         Err(error) => {
@@ -117,7 +119,7 @@ async fn live(
     if let Some(hangup) = hangup {
         actix_rt::spawn(reload_at(hangup, reload.clone()));
     }
-    // Removed with the future, before this returns.
+    // Dropping this future removes the socket file, before this function returns.
     let serve = async {
         match socket {
             Some(socket) => socket::serve(socket, Service::new(mesh.clone(), Some(reload))).await,
@@ -162,7 +164,8 @@ async fn bind_socket(args: &NodeArgs, id: &NodeId) -> Result<Option<BoundSocket>
     }
 }
 
-/// Hosting platforms set `DATABASE_URL`, and discard local files at each deployment.
+/// Warns if `DATABASE_URL` is set but the store is a local file. Hosting platforms set that
+/// variable, and discard local files at each deployment.
 fn warn_of_ignored_url(builder: &MeshBuilder) {
     if let Some(file) = meshwork::commands::store_file(builder)
         && std::env::var_os("DATABASE_URL").is_some_and(|url| !url.is_empty())
@@ -176,7 +179,7 @@ fn warn_of_ignored_url(builder: &MeshBuilder) {
     }
 }
 
-/// With the flag that is concerned.
+/// Formats a start error, naming the relevant flag.
 fn not_started(error: StartError) -> String {
     match error {
         StartError::Store(error) => format!("--db: {error}"),
@@ -201,14 +204,14 @@ fn serve_page(
 
 async fn reload_at(mut hangup: Signal, reload: Reload) {
     while hangup.recv().await.is_some() {
-        // The log has what went wrong.
+        // A failed reload has already been logged.
         if let Ok(reloaded) = reload().await {
             output::out(&reloaded.to_string());
         }
     }
 }
 
-/// Prints who comes and goes, a line each.
+/// Prints a line for each membership change.
 async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin) {
     while let Some(delivery) = events.next().await {
         let Delivery::Event(event) = delivery else { continue };
@@ -220,7 +223,7 @@ async fn tell_members(mut events: impl Stream<Item = MembershipDelivery> + Unpin
             Change::Left => "left",
             Change::Isolated => "is isolated: no other member responds to it",
             Change::Reconnected => "has reconnected",
-            // Of its record alone.
+            // Only the member's record changed, not its state.
             _ => continue,
         };
         output::out(&format!("{} {change}", event.member.id));

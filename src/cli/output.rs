@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that wait for their reader.
+/// The maximum number of queued lines per stream.
 const LINES_MAX: usize = 4_096;
-/// A line is cut here, so that what waits is bounded.
+/// Lines are truncated to this length, which bounds the queue's memory.
 const LINE_BYTES_MAX: usize = 16 << 10;
-/// How long the end of the program waits for what is still to be written.
+/// How long the program waits at exit for queued lines to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 
 static STDOUT: LazyLock<Lines> = LazyLock::new(|| Lines::new("stdout", io::stdout));
@@ -35,20 +35,20 @@ pub(crate) fn err(line: &str) {
     STDERR.send(crate::cli::text::fit(&format!("{line}\n"), io::stderr()).into_bytes());
 }
 
-/// The exit status of a command; its error is told.
+/// Prints a command's error, if any, and returns its exit status.
 pub(crate) fn exit_code(done: Result<(), String>) -> ExitCode {
     done.inspect_err(|error| err(&format!("error: {error}")))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Waits up to [`FLUSH_LIMIT`] until what was written has left the program.
+/// Waits up to [`FLUSH_LIMIT`] for all queued lines to be written.
 pub(crate) fn flush() {
     let until = Instant::now() + FLUSH_LIMIT;
     STDOUT.flush(until);
     STDERR.flush(until);
 }
 
-/// Where `tracing` writes: each event is one piece, to stderr.
+/// The writer for `tracing`. It queues each event for stderr as a single item.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Log;
 
@@ -85,7 +85,7 @@ impl Drop for Event {
     }
 }
 
-/// Panics are events of the log: the usual hook would wait for a reader of stderr.
+/// Logs a panic through `tracing`. The default hook would block if stderr is not being read.
 pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
@@ -107,11 +107,11 @@ pub(crate) fn log_panic(panic: &PanicHookInfo<'_>) {
 
 enum Piece {
     Line(Vec<u8>),
-    /// Everything before it is written when the sender goes.
+    /// A flush marker. The writer drops the sender once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// A stream, its queue and its thread.
+/// The queue of lines for one output stream's writer thread.
 struct Lines {
     queue: SyncSender<Piece>,
     dropped: Arc<AtomicU64>,
@@ -122,8 +122,8 @@ impl Lines {
         let (queue, pieces) = sync_channel(LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
         let writer = Writer { name, dropped: dropped.clone(), told: 0 };
-        // Without a thread the queue has no reader, and every line is dropped: there is nowhere to say
-        // so.
+        // If the thread cannot be spawned, every line is dropped. There is nowhere to report that
+        // error.
         let _ = std::thread::Builder::new().name(name.into()).spawn(move || {
             writer.run(&pieces, stream);
         });
@@ -144,7 +144,7 @@ impl Lines {
         let (sender, written) = sync_channel(0);
         if self.queue.try_send(Piece::Flush(sender)).is_ok() {
             let left = until.saturating_duration_since(Instant::now());
-            // Written, or given up: either way the program goes on.
+            // Continue whether the flush completed or timed out.
             let _: Result<(), RecvTimeoutError> = written.recv_timeout(left);
         }
     }
@@ -153,7 +153,7 @@ impl Lines {
 struct Writer {
     name: &'static str,
     dropped: Arc<AtomicU64>,
-    /// Of those dropped, how many were told.
+    /// The number of dropped lines that have been reported.
     told: u64,
 }
 
@@ -173,7 +173,7 @@ impl Writer {
         }
     }
 
-    /// Says how many lines were lost, if any were.
+    /// Writes how many lines were dropped since the last report, if any.
     fn tell(&mut self, stream: &mut impl Write) {
         let dropped = self.dropped.load(Ordering::Relaxed);
         let lost = dropped - self.told;
@@ -195,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream that fails, or waits, until it is mended.
+    /// A stream whose writes fail or block, depending on `FAULT`.
     struct Stream;
 
     #[derive(Clone, Copy, PartialEq)]
@@ -234,7 +234,7 @@ mod tests {
         MENDED.notify_all();
     }
 
-    /// Waits until all that is queued has been written, also when the queue is full.
+    /// Waits until all queued lines have been written, even if the queue is full.
     fn written(lines: &Lines) {
         let (sender, written) = sync_channel(0);
         lines.queue.send(Piece::Flush(sender)).unwrap();
@@ -255,7 +255,7 @@ mod tests {
         for _ in 0..LINES_MAX + 100 {
             lines.send(b"two\n".to_vec());
         }
-        // Nobody reads and the queue is full: this comes back all the same.
+        // The flush returns even though the stream is blocked and the queue is full.
         lines.flush(Instant::now());
         mend(Fault::None);
         written(&lines);

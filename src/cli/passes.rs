@@ -22,7 +22,7 @@ use crate::cli::text::{align, new_table, print, push};
 /// Clears a terminal and puts the cursor in its corner.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// What `--json` prints.
+/// The output of `--json`.
 #[derive(Serialize)]
 struct Report<'a> {
     directory: Cow<'a, str>,
@@ -31,7 +31,7 @@ struct Report<'a> {
     rates: PassRates,
 }
 
-/// Looks twice, or again and again, and prints what it saw.
+/// Takes two samples, or samples continuously with `--watch`, and prints the result.
 pub(crate) fn run(args: &PassesArgs) -> ExitCode {
     match show(args) {
         Ok(()) => ExitCode::SUCCESS,
@@ -43,7 +43,8 @@ pub(crate) fn run(args: &PassesArgs) -> ExitCode {
 }
 
 fn show(args: &PassesArgs) -> Result<(), String> {
-    // Opened again for each look: a directory that is removed meanwhile is an error, not an old picture.
+    // Reopen the directory for each sample, so that its removal causes an error instead of stale
+    // data.
     let look = || PassHost::look(&args.directory).map_err(|e| e.to_string());
     let clears = args.watch && !args.json && io::stdout().is_terminal();
     let mut earlier = look()?;
@@ -180,7 +181,7 @@ fn client_row(client: &ClientSnapshot) -> [String; 10] {
     ]
 }
 
-/// A name that other processes chose: whatever it holds, it stays in its cell.
+/// Sanitizes a name chosen by another process, so that it cannot break the table's layout.
 fn shown(name: &str) -> String {
     if name.is_empty() {
         return "-".into();
@@ -188,7 +189,7 @@ fn shown(name: &str) -> String {
     name.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
-/// A time for people: two digits or three, and a unit.
+/// Formats microseconds as a short number with a suitable unit.
 fn span(us: u64) -> String {
     let seconds = us as f64 / 1e6;
     match us {

@@ -2,12 +2,12 @@
 //!
 //! Labels are not escaped, so they must never come from user input.
 
-/// Points of a curve; more cannot be seen.
+/// The maximum number of points per curve. More would not be visible.
 const POINTS_MAX: usize = 300;
 const WIDTH: f64 = 420.0;
 const HEIGHT: f64 = 240.0;
 const MARGIN: f64 = 48.0;
-/// The room that a plot takes, with its title and its legend.
+/// The width and height of a plot, including its title and legend.
 pub(crate) const SIZE: (f64, f64) = (WIDTH + 2.0 * MARGIN, HEIGHT + 3.0 * MARGIN - 16.0);
 
 const STYLE: &str = "
@@ -34,7 +34,7 @@ pub(crate) struct Axis {
 }
 
 impl Axis {
-    /// With at most six steps of a whole, round size.
+    /// Creates an axis that reaches `last` in at most six round, integer intervals.
     pub(crate) fn up_to(last: f64, unit: &'static str) -> Self {
         let mut steps = (0..18).flat_map(|power| [1.0, 2.0, 5.0].map(|it| it * 10_f64.powi(power)));
         let step = steps.find(|step| last / step <= 6.0).unwrap_or(last);
@@ -78,7 +78,8 @@ impl Plot {
         (MARGIN + WIDTH * self.axes.0.share(x), MARGIN + HEIGHT * (1.0 - self.axes.1.share(y)))
     }
 
-    /// `class` is a colour, `c0` to `c4`, with `area` for a filled shape; or `bound`.
+    /// Draws a curve. `class` is `bound` or a colour from `c0` to `c4`, plus `area` for a filled
+    /// shape.
     pub(crate) fn curve(&mut self, class: &str, curve: &[(f64, f64)]) {
         let Some((last, others)) = curve.split_last() else { return };
         let points = others.iter().step_by(curve.len().div_ceil(POINTS_MAX)).chain([last]);
@@ -87,7 +88,7 @@ impl Plot {
         self.svg += &format!("<path class=\"{class}\" d=\"M{path}\"/>\n");
     }
 
-    /// Adds to the legend, which has room for six.
+    /// Adds an entry to the legend, which has room for six.
     pub(crate) fn name(&mut self, class: &str, name: &str) {
         let x = MARGIN + WIDTH / 3.0 * f64::from(self.named % 3);
         let y = HEIGHT + 2.0 * MARGIN + 18.0 * f64::from(self.named / 3);
@@ -105,7 +106,7 @@ pub(crate) fn text((x, y): (f64, f64), anchor: &str, text: &str) -> String {
     format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{text}</text>\n")
 }
 
-/// An image of plots side by side.
+/// Returns an SVG image of the plots side by side.
 pub(crate) fn image(title: &str, plots: &[String]) -> String {
     let (width, height) = (SIZE.0 * plots.len() as f64, SIZE.1);
     let mut svg = format!(

@@ -12,10 +12,10 @@ use crate::cli::client::{self, Client};
 use crate::cli::run_settings::RunSettings;
 use crate::cli::{settings, text};
 
-/// The settings that a reload takes.
+/// The settings that a reload applies.
 const RELOADED: [&str; 3] = ["key_file", "keys", "encryption"];
 
-/// Asks the node, and prints what came of it.
+/// Sends a reload request to the node and prints the result.
 pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
     client::run(async {
         match Client::ask(&args.node, Request::Reload).await? {
@@ -27,16 +27,17 @@ pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
     })
 }
 
-/// Where a running node's settings came from.
+/// Rereads a running node's settings from their original sources.
 pub(crate) struct Reloader {
     args: NodeArgs,
     started_with: Vec<(String, String)>,
-    /// Keeps what was read earlier from being taken later.
+    /// Serializes reloads, so that older settings cannot overwrite newer ones.
     one_at_a_time: Mutex<()>,
 }
 
 impl Reloader {
-    /// For the node that `builder`, made of `args`, is about to start.
+    /// Creates the reloader for the node that `builder` is about to start. `builder` was configured
+    /// from `args`.
     pub(crate) fn new(
         args: &NodeArgs,
         builder: &MeshBuilder,
@@ -46,7 +47,8 @@ impl Reloader {
         Ok(Self { args: args.clone(), started_with, one_at_a_time: Mutex::default() })
     }
 
-    /// Whether the node has a file, so that a reload can find anything new.
+    /// Returns `true` if the node has a settings file or a key file. Otherwise a reload cannot
+    /// change anything.
     pub(crate) fn has_file(&self) -> bool {
         let has_key_file =
             |(key, value): &(String, String)| key == "key_file" && value != "\"none\"";
@@ -54,7 +56,8 @@ impl Reloader {
             || self.started_with.iter().any(has_key_file)
     }
 
-    /// Takes the keys and schedules that the settings have now. After an error, which is logged too, the node runs on as it was.
+    /// Applies the current keys and schedules. An error is also logged, and leaves the node
+    /// unchanged.
     pub(crate) async fn reload(&self, mesh: &Mesh) -> Result<Reloaded, String> {
         let _turn = self.one_at_a_time.lock().await;
         let reloaded = self.take(mesh).await;
@@ -86,7 +89,7 @@ impl Reloader {
     }
 }
 
-/// The keys and values of what `MeshBuilder::to_toml` has written.
+/// Parses the output of `MeshBuilder::to_toml` into key-value pairs.
 fn values(toml: &str) -> Vec<(String, String)> {
     let mut table = String::new();
     let values = toml.lines().filter_map(|line| {

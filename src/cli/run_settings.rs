@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cli::process_group::RUNS_MANY_LINES;
 
-/// `KIND=COMMAND`.
+/// A parsed `KIND=COMMAND` pair.
 #[derive(Clone, Debug)]
 pub(crate) struct RunSpec {
     pub(crate) kind: HandlerName,

@@ -10,16 +10,18 @@ use meshwork::{Mesh, MeshBuilder, Setting, Store, commands};
 use crate::cli::database::{Database, FILE_DEFAULT};
 use crate::cli::run_settings::RunSettings;
 
-/// Names the file where `--config` does not.
+/// The environment variable that names the settings file if `--config` is absent.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
 /// The gossip address of a node that was given an id.
 const BIND_DEFAULT: &str = "127.0.0.1:7946";
-/// What `meshwork node` has in place of an embedded node's defaults: nodes share a file, and others find
-/// them.
+/// The defaults in which `meshwork node` differs from an embedded node: a well-known address and a
+/// shared database file.
 const OWN_DEFAULTS: [(&str, &str); 2] = [("bind", BIND_DEFAULT), ("store", FILE_DEFAULT)];
 
-/// The settings that flags gave, as text. They are read after those of the file and the environment, by the
-/// same rules, so that clap never shows one: it may have a password.
+/// The raw values of the setting flags.
+///
+/// They are parsed after the file and the environment, by the same rules. Clap does not parse them,
+/// because its errors would print a value that may contain a password.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SettingFlags(Vec<(&'static Setting, OsString)>);
 
@@ -46,7 +48,8 @@ impl SettingFlags {
     }
 }
 
-/// Takes a value that is not UTF-8 as a file. A URL is refused, because its password would become part of a file name.
+/// Treats a non-UTF-8 value as a SQLite path. A URL is rejected, because its password would become
+/// part of a file name.
 fn sqlite_file(path: &OsStr) -> Result<Store, String> {
     match path.to_string_lossy().parse::<Database>()? {
         Database::Sqlite(_) => Ok(Store::sqlite(path)),
@@ -68,7 +71,8 @@ impl Args for SettingFlags {
                     setting.range(),
                     setting.variable()
                 ))
-                // Known all the same, so that it is refused with the reason.
+                // A secret's flag is hidden but still defined, so that using it gives an
+                // explanatory error.
                 .hide(setting.is_secret())
                 .help_heading("Settings")
                 .allow_negative_numbers(true)
@@ -115,7 +119,8 @@ fn first_sentence(text: &str) -> &str {
     text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
 }
 
-/// An error of the library, which begins with the method that is concerned, with its flag.
+/// Rewrites a library error that starts with a builder method's name, so that it names the matching
+/// flag.
 pub(crate) fn with_flag(error: &str) -> String {
     let error = error.replace("call `.insecure()`", "pass --insecure");
     let first = error.trim_start_matches("node ").split([' ', ':']).next();
@@ -129,7 +134,7 @@ pub(crate) fn with_flag(error: &str) -> String {
     }
 }
 
-/// The file of settings: that of `--config`, or of the environment.
+/// Returns the path of the settings file, from `--config` or else from the environment.
 pub(crate) fn file(config: Option<&Path>) -> Option<PathBuf> {
     let variable = || std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty());
     config.map(Into::into).or_else(|| variable().map(Into::into))

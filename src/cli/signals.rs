@@ -5,18 +5,18 @@ use std::io;
 use futures_util::future::OptionFuture;
 use meshwork_actors::platform::signals::{Signal, SignalKind, ignores_hangup};
 
-/// SIGINT, SIGTERM and SIGHUP, from the moment this is made.
+/// Receives SIGINT, SIGTERM and SIGHUP from the moment it is created.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None` where the program was started to outlive its terminal.
+    /// `None` if SIGHUP is ignored, as under `nohup`.
     hangup: Option<Signal>,
 }
 
 impl Signals {
     /// # Errors
-    /// The system's.
+    /// Returns the operating system's error if a signal handler cannot be installed.
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             interrupt: Signal::new(SignalKind::Interrupt)?,
@@ -25,12 +25,12 @@ impl Signals {
         })
     }
 
-    /// SIGHUP ends the program no more: it is the caller's, under `nohup` too.
+    /// Hands SIGHUP to the caller, even under `nohup`. It then no longer requests a shutdown.
     pub(crate) fn take_hangup(&mut self) -> io::Result<Signal> {
         self.hangup.take().map_or_else(|| Signal::new(SignalKind::Hangup), Ok)
     }
 
-    /// Waits for the next one and returns its number.
+    /// Waits for the next signal and returns its number.
     pub(crate) async fn next(&mut self) -> i32 {
         let hangup = OptionFuture::from(self.hangup.as_mut().map(Signal::recv));
         let kind = tokio::select! {
@@ -42,7 +42,7 @@ impl Signals {
     }
 }
 
-/// The exit status of a program that ended for a signal, as shells report it.
+/// Returns the exit status that shells report for a program terminated by `signal`.
 pub(crate) fn exit_status(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }

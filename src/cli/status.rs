@@ -14,7 +14,7 @@ use crate::cli::text::{new_table, print, push};
 
 const INSECURE: &str = "warning: insecure: any process that reaches this node can join\n";
 
-/// Asks the node and prints the answer.
+/// Requests the node's status or events, and prints the response.
 pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     client::run(async {
         let request = if args.watch { Request::Watch } else { Request::Status };
@@ -153,7 +153,7 @@ fn affinity(status: &Status) -> String {
     format!("affinity: {percent:.1} % of {jobs} keyed jobs here ran on their key's owner\n\n")
 }
 
-/// How the node judges itself.
+/// Describes the node's assessment of its own health.
 fn health(status: &Status) -> String {
     match (status.health.is_isolated, status.health.score) {
         (true, _) => "isolated: no other member responds to this node".into(),
@@ -166,7 +166,7 @@ fn health(status: &Status) -> String {
     }
 }
 
-/// What tenants use; times in milliseconds.
+/// Returns a table of usage per tenant, with times in milliseconds.
 fn tenants(tenants: &[TenantMetrics]) -> Table {
     let mut table = new_table();
     table.set_header([

@@ -50,7 +50,8 @@ pub(crate) fn failed(error: &str) {
     notify(&format!("STATUS={}\n", error.replace(['\n', '\r'], " ")));
 }
 
-/// Liveness does not depend on the store or on other nodes, whose outages a restart would not fix.
+/// Notifies the watchdog after each successful liveness check. Liveness does not depend on the
+/// store or on other nodes, because a restart would not fix their outages.
 async fn feed_watchdog(mesh: &Mesh, interval: Duration) {
     loop {
         let report = mesh.liveness().await;
@@ -74,7 +75,8 @@ fn watchdog_timeout() -> Option<Duration> {
     (is_own && micros > 0).then(|| Duration::from_micros(micros))
 }
 
-/// The crate `sd-notify` would not do, because it lacks abstract socket names.
+/// Sends a notification to systemd. The `sd-notify` crate is unsuitable, because it lacks abstract
+/// socket names.
 fn notify(assignments: &str) {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send_local_datagram(&name, assignments.as_bytes()) {

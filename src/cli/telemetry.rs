@@ -12,16 +12,17 @@ use crate::cli::args::LogFormat;
 use crate::cli::no_color;
 use crate::cli::output::Log;
 
-/// Sends the last spans when it is dropped.
+/// A guard that exports the remaining spans when dropped.
 pub(crate) struct Telemetry {
     #[cfg(feature = "otel")]
     provider: Option<meshwork::otel::SdkTracerProvider>,
 }
 
 impl Telemetry {
-    /// What a demo or a command shows is its own; a node's log is its story, and only a node exports traces.
+    /// Installs the `tracing` subscriber. By default, a node logs at `info`, and other commands at
+    /// `warn` because they have their own output. Only a node exports traces.
     pub(crate) fn start(format: LogFormat, is_node: bool) -> Result<Self, String> {
-        // What a client of the page does wrong is told to that client.
+        // `actix_http` is silenced, because an HTTP client's mistakes are reported to that client.
         let level = if is_node { "info" } else { "warn" };
         let default = |_| format!("{level},actix_server=warn,actix_http=off").into();
         let log = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(Log);

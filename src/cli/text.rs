@@ -11,22 +11,22 @@ use meshwork_actors::platform::files::AsDescriptor;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
 
-/// How far the further lines of a row are indented.
+/// The indentation of a row's continuation lines.
 const HANG: &str = "    ";
 
-/// The columns of the terminal that `stream` is; files and pipes have no bound.
+/// Returns the terminal width of `stream`, or `usize::MAX` for a file or pipe.
 fn width(stream: impl AsDescriptor) -> usize {
     terminal_size::terminal_size_of(stream).map_or(usize::MAX, |(width, _)| width.0.into())
 }
 
-/// For a terminal, long lines are broken between words. Lines of JSON stay whole.
+/// Wraps long lines between words if `stream` is a terminal. Lines of JSON are not wrapped.
 pub(crate) fn fit(text: &str, stream: impl AsDescriptor) -> String {
     let width = width(stream);
     let fit = |line: &str| {
         if display_width(line) <= width || line.starts_with('{') {
             return line.to_owned();
         }
-        // Below the text that follows a label, if there is one.
+        // Align continuation lines with the text after the label, if there is one.
         let label = line[..line.floor_char_boundary(width / 3)].rfind("  ");
         let indent = " ".repeat(label.unwrap_or(0) + 2);
         let options = Options::new(width).break_words(false).subsequent_indent(&indent);
@@ -35,12 +35,13 @@ pub(crate) fn fit(text: &str, stream: impl AsDescriptor) -> String {
     text.split('\n').map(fit).collect::<Vec<_>>().join("\n")
 }
 
-/// Prints what [fits](fit); false when nobody reads any more.
+/// Prints `text`, [wrapped](fit) for the terminal. Returns `false` if the reader has closed the
+/// pipe.
 pub(crate) fn print(text: &[u8]) -> Result<bool, String> {
     print_exactly(fit(&String::from_utf8_lossy(text), io::stdout()).as_bytes())
 }
 
-/// The same for what a program is to read.
+/// Prints `text` without wrapping it. Returns `false` if the reader has closed the pipe.
 pub(crate) fn print_exactly(text: &[u8]) -> Result<bool, String> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text).and_then(|()| stdout.flush()) {
@@ -50,14 +51,14 @@ pub(crate) fn print_exactly(text: &[u8]) -> Result<bool, String> {
     }
 }
 
-/// A table without lines.
+/// Creates a table without borders.
 pub(crate) fn new_table() -> Table {
     let mut table = Table::new();
     table.load_style(NOTHING);
     table
 }
 
-/// Numbers stand under each other, in these columns.
+/// Right-aligns the columns with the indexes in `numbers`.
 pub(crate) fn align(table: &mut Table, numbers: &[usize]) {
     for column in numbers {
         if let Some(column) = table.column_mut(*column) {
@@ -66,17 +67,18 @@ pub(crate) fn align(table: &mut Table, numbers: &[usize]) {
     }
 }
 
-/// Whether each row fits into a line of stdout.
+/// Returns `true` if each row fits on one line of stdout.
 pub(crate) fn has_room_for(table: &Table) -> bool {
     let columns = table.column_max_content_widths().into_iter();
     columns.map(|it| usize::from(it) + 2).sum::<usize>() <= width(io::stdout())
 }
 
-/// Adds a table to a text. Columns that the terminal has no room for go on in a further line of each row.
+/// Appends `table` to `text`. Columns that do not fit the terminal wrap onto a continuation line of
+/// each row.
 pub(crate) fn push(text: &mut String, table: &Table) {
     let (width, mut used, mut offset, mut breaks) = (width(io::stdout()), 0, 0, Vec::new());
     for column in table.column_max_content_widths() {
-        // With a space on each side.
+        // Each column is padded with a space on both sides.
         let column = usize::from(column.max(1)) + 2;
         if used > 0 && used + column - 1 > width {
             breaks.push(offset);

@@ -23,7 +23,7 @@ use crate::node::{Store, StoreKind};
 /// How long closing may take, so that an unavailable database does not keep a program from exiting.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
-/// The client's end of the thread, which stops when this is closed or dropped.
+/// A handle to the client's thread. The thread stops when the handle is closed or dropped.
 pub(super) struct Connection {
     pub(super) store: StoreHandle,
     pub(super) live: ClientLive,
@@ -36,7 +36,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Boxed, so that the stores are compiled in this crate and not in each one that connects.
+    /// Starts the thread and opens the store. The future is boxed, so that the stores are compiled
+    /// in this crate and not in every calling crate.
     pub(super) fn open(
         store: Store,
         may_upgrade: bool,

@@ -27,7 +27,7 @@ use tokio::sync::Mutex;
 /// A client's access to subscriptions.
 pub(crate) struct ClientLive {
     pub(crate) live: Live,
-    /// `None` if the hub is that of a node.
+    /// `None` if the client shares a node's hub.
     peers: Option<Arc<Peers>>,
 }
 
@@ -57,7 +57,8 @@ impl ClientLive {
                 Recipients { dispatch: ctx.address().recipient(), read: store.read_actors.clone() };
             let hub = LiveHub::new(commands, find_peers, recipients).start_fair().into_addr();
             let mut route = StoreRoute::new(name.clone(), fastrand::u64(..), Clock.now());
-            // The hub learns of nodes only once the client listens.
+            // The route can assume that the client is listening, because the hub learns of no node
+            // before then.
             route.handle(Clock.now(), Input::Listening(true));
             Route { driver: Driver::new(route), store: store.clone(), hub }
         });
@@ -121,7 +122,7 @@ impl Peers {
     }
 }
 
-/// This node has stored parcels for the client.
+/// Notifies the route that the given node has stored parcels for the client.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ParcelsStored(pub(super) NodeId);

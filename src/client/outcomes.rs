@@ -117,7 +117,7 @@ pub(super) async fn serve(
                     outcomes
                         .handle(Clock.now(), Input::Abandoned(gone.map(|(id, _)| id).collect()));
                 }
-                // These follow only from jobs that end or are cancelled on a node.
+                // These effects occur only when jobs finish or are cancelled on a node.
                 Effect::Tell { .. } | Effect::TellCancelled { .. } => {}
             }
         }
@@ -134,7 +134,8 @@ async fn finished(
     loop {
         match notices.next().await? {
             Notice::Hint(_, Hint::Finished(jobs)) => return Some(jobs),
-            // A full mailbox already has work that ends in a swap.
+            // The hint can be dropped if the actix mailbox is full, because the queued messages
+            // already lead to a parcel swap.
             Notice::Hint(from, Hint::Parcels) => drop(route.try_send(ParcelsStored(from))),
             _ => {}
         }

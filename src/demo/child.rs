@@ -24,12 +24,13 @@ use crate::cli::digest;
 use crate::cli::output;
 use crate::demo::regions;
 
-/// Requests that wait to be answered: many times what the parent has unanswered.
+/// The capacity of the request queue. It is many times the number of requests that the parent keeps
+/// in flight.
 const REQUESTS_MAX: usize = 1_024;
-/// Lines that wait for the parent to read them.
+/// The maximum number of response lines queued for the parent.
 const LINES_MAX: usize = 1_024;
 
-/// How a node of the demo is set up.
+/// The configuration of a demo node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Setup {
     pub(crate) id: NodeId,
@@ -40,15 +41,15 @@ pub(crate) struct Setup {
     pub(crate) buffer: usize,
     pub(crate) steal_threshold: usize,
     pub(crate) max_steal_batch: usize,
-    /// Steals a second from one peer; 0: no limit.
+    /// The maximum number of steals per second from one peer, or 0 for no limit.
     pub(crate) steal_rate_limit: u32,
     pub(crate) lease_ms: u64,
     pub(crate) protocol_period_ms: u64,
-    /// Whether links between regions can be made slow.
+    /// Whether latency can be emulated on the links between regions.
     pub(crate) latency: bool,
 }
 
-/// Where a node's socket lies; none where the folder's path is too long for one.
+/// Returns the path of a node's control socket, or `None` if it would be too long for a socket.
 pub(super) fn socket_path(folder: &Path, name: &str) -> Option<PathBuf> {
     let path = folder.join(format!("{name}.sock"));
     (path.as_os_str().len() <= socket::SOCKET_PATH_BYTES_MAX).then_some(path)
@@ -86,14 +87,14 @@ async fn live(setup: Setup) -> ExitCode {
             Ok(socket) => {
                 actix_rt::spawn(socket::serve(socket, service.clone()));
             }
-            // The demo goes on without: nothing but a person asks there.
+            // The demo does not need the socket, which only serves manual `meshwork status` calls.
             Err(error) => {
                 tracing::warn!(%error, "failed to bind the status socket; the node continues without it");
             }
         }
     }
     let (gossip, steal) = addresses(&mesh);
-    // Its actors have had their first turn then.
+    // Wait until the node's actors have been polled once.
     mesh.liveness().await;
     let requeued = mesh.metrics().jobs_requeued;
     let ready = Response::Ready { id: setup.id.clone(), gossip, steal, requeued };
@@ -129,7 +130,8 @@ async fn start(setup: &Setup, links: &LinkTable) -> Result<Mesh, StartError> {
     builder.start().await
 }
 
-/// Joins when the parent says who there is, and not before: by then the links are slow.
+/// Creates the control service. The node joins the mesh only when the parent sends its peers, so
+/// that the emulated latency applies from the start.
 fn service(setup: &Setup, mesh: &Mesh, links: LinkTable) -> Service {
     let me = setup.id.clone();
     let joiner = mesh.clone();
@@ -158,7 +160,8 @@ async fn answer(service: &Service, requests: &mut mpsc::Receiver<Vec<u8>>, outle
     }
 }
 
-/// Reads on a thread of its own, so that the end of stdin ends the process whatever else it does.
+/// Reads requests on a dedicated thread, so that the process exits at the end of stdin even if the
+/// node is busy.
 fn read_requests() -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     let read = move || {
@@ -192,7 +195,7 @@ async fn write_lines(mut lines: mpsc::Receiver<Response>) {
     let mut stdout = tokio::io::stdout();
     while let Some(said) = lines.recv().await {
         if write_line(&mut stdout, &said).await.is_err() {
-            // The parent is gone, and its end of stdin with it.
+            // The parent has exited, which also closes stdin and so ends this process.
             return;
         }
     }

@@ -8,25 +8,25 @@ use std::path::{Path, PathBuf};
 
 use same_file::Handle;
 
-/// What was found.
+/// The result of a file search.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// In order of their paths.
+    /// The files, sorted by path.
     pub(crate) files: Vec<PathBuf>,
     /// Folders that could not be read, and why.
     pub(crate) unreadable: Vec<String>,
-    /// There are more files than were asked for.
+    /// Whether there are more files than the requested maximum.
     pub(crate) more: bool,
 }
 
-/// Lists at most `max` regular files under `root`, folder by folder, each in order of its names.
+/// Lists at most `max` regular files under `root`, depth first and sorted by name.
 ///
-/// Links are not followed. What is called `.git`, and folders that hold a `CACHEDIR.TAG`, are
-/// skipped; so are the paths in `except`, and the files to which this process's output is redirected.
-/// A `root` that is a file is that file.
+/// Symbolic links are not followed. The search skips entries named `.git`, folders that hold a
+/// `CACHEDIR.TAG`, the paths in `except`, and the files to which this process's output is
+/// redirected. If `root` is a file, only that file is listed.
 ///
 /// # Errors
-/// When `root` is not there or cannot be read.
+/// Returns an error if `root` does not exist or cannot be read.
 pub(crate) fn regular_files(
     root: &Path,
     max: usize,
@@ -81,7 +81,7 @@ pub(crate) fn regular_files(
     Ok(found)
 }
 
-/// A folder's entries, the last one first.
+/// Returns a folder's entries in reverse order of name.
 fn entries(folder: &Path) -> io::Result<Vec<(OsString, FileType)>> {
     let entry = |entry: io::Result<DirEntry>| {
         let entry = entry?;

@@ -17,30 +17,30 @@ use tokio::sync::{mpsc, oneshot};
 use crate::cli::process_group::detach;
 use crate::demo::child::Setup;
 
-/// What nodes have said and nobody has read yet; past it their pipes fill, and they wait.
+/// The maximum number of unread events from all nodes. Beyond it, their pipes fill up and their
+/// writes block.
 const HEARD_MAX: usize = 1_024;
-/// Requests to one node that its pipe has not taken; the parent bounds what is unanswered well
-/// below it.
+/// The maximum number of requests queued for one node's pipe. The parent keeps far fewer in flight.
 const REQUESTS_MAX: usize = 64;
-/// Time that nodes have to exit once their stdin has ended.
+/// How long nodes have to exit after their stdin is closed.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
-/// Longest line of a node's stderr that is passed on, in bytes.
+/// The length to which a forwarded line of a node's stderr is truncated.
 const STDERR_LINE_BYTES_MAX: usize = 2_000;
 
-/// What comes from a node's process.
+/// An event from a node's process.
 #[derive(Debug)]
 pub(crate) enum Heard {
-    /// It said this.
+    /// The node wrote a response to stdout.
     Response(Box<Response>),
-    /// It wrote this line, or what there was of it, to its stderr.
+    /// The node wrote this line to stderr. It may be truncated.
     Complained(String),
-    /// What it said cannot be read.
+    /// The node's stdout could not be read or parsed.
     Garbled(String),
-    /// It has ended; nothing more comes from it.
+    /// The process has exited. This is its last event.
     Exited(io::Result<ExitStatus>),
 }
 
-/// The processes, numbered from 0.
+/// The demo's node processes, numbered from 0.
 pub(crate) struct Fleet {
     program: PathBuf,
     setups: Vec<Setup>,
@@ -56,7 +56,7 @@ struct Node {
 }
 
 impl Fleet {
-    /// Processes of this program, to be started one after another.
+    /// Creates a fleet that runs `program` once per setup. No process is started yet.
     pub(crate) fn new(program: PathBuf, setups: Vec<Setup>) -> Self {
         let (sender, heard) = mpsc::channel(HEARD_MAX);
         Self { program, setups, nodes: Vec::new(), sender, heard }
@@ -65,7 +65,7 @@ impl Fleet {
     /// Starts the next process, if there is one left.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns an error if the process cannot be spawned.
     pub(crate) fn start_next(&mut self) -> io::Result<()> {
         if self.nodes.len() < self.setups.len() {
             self.nodes.push(self.spawn(self.nodes.len())?);
@@ -73,10 +73,10 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts a node again that has exited.
+    /// Restarts a node that has exited.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns an error if the process cannot be spawned.
     pub(crate) fn restart(&mut self, node: usize) -> io::Result<()> {
         self.nodes[node] = self.spawn(node)?;
         Ok(())
@@ -84,11 +84,11 @@ impl Fleet {
 
     fn spawn(&self, node: usize) -> io::Result<Node> {
         let setup = &self.setups[node];
-        // A terminal's interrupt is the parent's to act on.
+        // Only the parent should receive the terminal's Ctrl-C.
         let mut child = detach(&mut Command::new(&self.program))
             .arg("demo-node")
             .arg(serde_json::to_string(setup)?)
-            // Anybody can read a command line.
+            // Pass the password in the environment, because any user can read a command line.
             .envs(setup.db.secret())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -103,23 +103,23 @@ impl Fleet {
         Ok(Node { requests: Some(requests), kill: Some(kill), exited: false })
     }
 
-    /// Asks a node; what is asked of one that has ended is lost.
+    /// Sends a request to a node. The request is dropped if the node has exited.
     pub(crate) fn ask(&self, node: usize, asked: &RequestLine) {
         if let Some(requests) = self.nodes.get(node).and_then(|node| node.requests.as_ref()) {
-            // A node that does not take its requests is found by the watchdog.
+            // If the node stops reading requests, the run's progress timeout detects that.
             let _ = requests.try_send(to_line(asked));
         }
     }
 
-    /// Ends a node by SIGKILL.
+    /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: usize) {
         if let Some(kill) = self.nodes[node].kill.take() {
-            // The process may have ended by itself.
+            // The process may already have exited.
             let _ = kill.send(());
         }
     }
 
-    /// What a node says next, with its number.
+    /// Waits for the next event from any node, and returns it with the node's index.
     pub(crate) async fn hear(&mut self) -> (usize, Heard) {
         let heard = self.heard.recv().await;
         let (node, heard) = heard.expect("the fleet holds a sender itself");
@@ -130,7 +130,7 @@ impl Fleet {
         (node, heard)
     }
 
-    /// Ends every node: by the end of its stdin, and by SIGKILL if that is not enough.
+    /// Stops all nodes by closing their stdin, and kills those that do not exit in time.
     pub(crate) async fn end(&mut self) {
         for node in &mut self.nodes {
             node.requests = None;
@@ -139,7 +139,8 @@ impl Fleet {
             for node in 0..self.nodes.len() {
                 self.kill(node);
             }
-            // What SIGKILL does not end within the limit waits in the kernel, and no longer for us.
+            // A process that survives SIGKILL this long is blocked in the kernel, so stop waiting
+            // for it.
             let _ = timeout(EXIT_LIMIT, self.all_exited()).await;
         }
     }
@@ -159,7 +160,7 @@ async fn write_requests(mut stdin: ChildStdin, mut lines: mpsc::Receiver<Vec<u8>
     }
 }
 
-/// Passes on what a process says until it has ended.
+/// Forwards a process's output, and finally its exit status.
 async fn follow(
     index: usize,
     mut child: Child,
@@ -173,7 +174,7 @@ async fn follow(
     let end = async {
         tokio::select! {
             status = child.wait() => status,
-            // A dropped sender is no order to kill.
+            // Dropping the sender does not request a kill.
             Ok(()) = killed => {
                 child.start_kill()?;
                 child.wait().await
@@ -181,7 +182,7 @@ async fn follow(
         }
     };
     let (status, (), ()) = tokio::join!(end, speech, complaints);
-    // Without a reader the run is over.
+    // If the receiver is gone, the run is over.
     let _ = sender.send((index, Heard::Exited(status))).await;
 }
 

@@ -12,7 +12,7 @@ use crate::demo::report::counted;
 use crate::demo::tenants::Tenants;
 use crate::demo::work::Work;
 
-/// The header of a run.
+/// Returns the summary printed before a run.
 pub(crate) fn text(
     args: &DemoArgs,
     work: &Work,
@@ -97,7 +97,7 @@ pub(crate) fn text(
     text
 }
 
-/// Its last lines, where a page is served.
+/// Returns the lines that end the summary if the web page is served.
 pub(crate) fn page(args: &DemoArgs, url: &str) -> String {
     let lasts = if args.page {
         "available until Ctrl-C"

@@ -17,10 +17,10 @@ use crate::cli::digest::Answer;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Succeeded(Answer),
-    /// The recorded result is not an answer.
+    /// The recorded result is not a valid digest.
     Garbled(String),
     Failed(String),
-    /// By a person, on the page.
+    /// A user cancelled the job on the web page.
     Cancelled,
 }
 
@@ -45,20 +45,20 @@ impl From<&Recorded> for Outcome {
 pub(crate) struct JobEntry {
     pub(crate) id: JobId,
     sent_us: u64,
-    /// From its enqueue to its first start.
+    /// The time from the job's enqueue to its first start.
     pub(crate) start_after_us: Option<u64>,
-    /// From its enqueue to its first outcome.
+    /// The time from the job's enqueue to its first outcome.
     pub(crate) outcome_after_us: Option<u64>,
-    /// Executions that were begun.
+    /// The number of times the job was started.
     pub(crate) starts: u32,
-    /// Outcomes that were recorded.
+    /// The number of recorded outcomes.
     pub(crate) outcomes: u32,
-    /// The first of them.
+    /// The first recorded outcome.
     pub(crate) outcome: Option<Outcome>,
-    /// The node that last began it, and whether it had stolen it.
+    /// The node that last started the job, and whether that node stole it.
     pub(crate) ran: Option<(usize, bool)>,
-    /// Its outcome is the database's word, of this attempt, and counted as this node's: it was killed
-    /// before it told, unless another tells it later.
+    /// Set if the outcome was read from the database. Holds the attempt, and the killed node to
+    /// which the outcome is attributed unless another node reports it later.
     looked_up: Option<(u32, usize)>,
 }
 
@@ -83,31 +83,31 @@ impl JobEntry {
 pub(crate) struct NodeEntry {
     pub(crate) was_killed: bool,
     pub(crate) enqueued: u64,
-    /// Outcomes that it recorded.
+    /// The number of outcomes that the node recorded.
     pub(crate) ran: u64,
     pub(crate) stolen_in: u64,
     pub(crate) stolen_out: u64,
-    /// From the enqueue of each job to its first start here.
+    /// The time from enqueue to first start, for each job first started on this node.
     pub(crate) waits_us: Vec<u64>,
-    /// When each job that has ended here held a slot, in the time of the run.
+    /// The interval in which each job that finished on this node held a slot, in elapsed run time.
     pub(crate) runs_us: Vec<(u64, u64)>,
 }
 
 impl NodeEntry {
-    /// The wait that `percent` of the jobs begun here did not exceed, in milliseconds.
+    /// Returns the given percentile of this node's wait times, in milliseconds.
     pub(crate) fn wait_ms(&self, percent: usize) -> Option<f64> {
         wait_ms(self.waits_us.clone(), percent)
     }
 }
 
-/// The wait that `percent` of these, in microseconds, did not exceed, in milliseconds.
+/// Returns the given percentile of `waits_us`, in milliseconds.
 pub(crate) fn wait_ms(mut waits_us: Vec<u64>, percent: usize) -> Option<f64> {
     let rank = (waits_us.len() * percent).div_ceil(100).checked_sub(1)?;
     let (_, wait, _) = waits_us.select_nth_unstable(rank);
     Some(*wait as f64 / 1_000.0)
 }
 
-/// The whole record.
+/// The records of all jobs and nodes of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) jobs: Vec<JobEntry>,
@@ -121,9 +121,9 @@ pub(crate) struct Ledger {
     pub(crate) stolen: u64,
     pub(crate) requeued: u64,
     pub(crate) looked_up: u64,
-    /// Jobs that came after the start.
+    /// The number of jobs added after the run started.
     pub(crate) added: u64,
-    /// Jobs, by victim and thief.
+    /// The number of stolen jobs, by victim and thief.
     pub(crate) stolen_between: HashMap<(usize, usize), u64>,
     idle_us: u64,
     first_sent_us: Option<u64>,
@@ -132,7 +132,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// An empty record of these nodes and jobs.
+    /// Creates a ledger for these nodes and jobs, with no events yet.
     pub(crate) fn new(nodes: &[NodeId], jobs: Vec<JobId>) -> Self {
         let by_name = nodes.iter().cloned().zip(0..).collect();
         let mut ledger =
@@ -141,7 +141,7 @@ impl Ledger {
         Self { added: 0, ..ledger }
     }
 
-    /// Further jobs; returns their numbers.
+    /// Adds jobs and returns their sequence numbers.
     pub(crate) fn add(
         &mut self,
         jobs: impl IntoIterator<Item = JobId>,
@@ -157,7 +157,7 @@ impl Ledger {
         first..self.jobs.len()
     }
 
-    /// A job that had ended is to be run again.
+    /// Resets the entry of a finished job that is being retried.
     pub(crate) fn reopen(&mut self, id: JobId, at_us: u64) {
         let Some(&seq) = self.by_id.get(&id) else { return };
         self.resume(at_us);
@@ -165,7 +165,7 @@ impl Ledger {
         self.done -= usize::from(before.outcome.is_some());
     }
 
-    /// The time in which there was nothing to do is no part of the run.
+    /// Excludes the idle time since all jobs finished from the run's duration.
     fn resume(&mut self, at_us: u64) {
         if let Some(last_us) = self.last_end_us.filter(|_| self.is_done()) {
             self.idle_us += at_us.saturating_sub(last_us);
@@ -173,12 +173,12 @@ impl Ledger {
         }
     }
 
-    /// How long the run had lasted at that time.
+    /// Returns the elapsed run time at `at_us`, excluding idle time.
     fn lasted_us(&self, at_us: u64) -> Option<u64> {
         Some(at_us.saturating_sub(self.first_sent_us? + self.idle_us))
     }
 
-    /// Jobs are being sent to `node`.
+    /// Records that jobs were sent to `node`.
     pub(crate) fn sent(&mut self, node: usize, seqs: &[usize], at_us: u64) {
         self.first_sent_us.get_or_insert(at_us);
         self.nodes[node].enqueued += seqs.len() as u64;
@@ -187,12 +187,12 @@ impl Ledger {
         }
     }
 
-    /// What was sent to `node` was not accepted there and goes elsewhere.
+    /// Reverses the count of jobs that `node` did not accept, so that they can be sent again.
     pub(crate) fn taken_back(&mut self, node: usize, jobs: usize) {
         self.nodes[node].enqueued -= jobs as u64;
     }
 
-    /// `node` said this. Jobs of others, in a database that is kept, are passed over.
+    /// Records an event from `node`. Ignores unknown jobs, which a reused database may contain.
     pub(crate) fn hear(&mut self, node: usize, news: &JobNews) {
         match news {
             JobNews::Started { at_us, job, attempt, stolen } => {
@@ -216,7 +216,7 @@ impl Ledger {
                     *first = (*first).min(*at_us);
                 }
             }
-            // What is cancelled is looked up, whether it had begun or not.
+            // Cancellations are read from the database instead, whether or not the job had started.
             JobNews::Ended { recorded: None | Some(Recorded::Cancelled), .. } => {}
             JobNews::Ended {
                 at_us,
@@ -259,7 +259,7 @@ impl Ledger {
         }
     }
 
-    /// The database has this outcome of the given attempt at a job of which no node told one.
+    /// Records an outcome from the database, unless a node has already reported one for the job.
     pub(crate) fn look_up(&mut self, id: JobId, attempt: u32, recorded: &Recorded, killed: usize) {
         let Some(seq) = self.by_id.get(&id) else { return };
         let job = &mut self.jobs[*seq];
@@ -278,7 +278,8 @@ impl Ledger {
         }
     }
 
-    /// A node tells what was looked up, if it was: it is no second outcome.
+    /// Discards an outcome read from the database when a node reports the same attempt, so that it
+    /// is not counted twice.
     fn tell_again(&mut self, seq: usize, attempt: u32) {
         let job = &mut self.jobs[seq];
         if let Some((_, node)) = job.looked_up.take_if(|(looked_up, _)| *looked_up == attempt) {
@@ -290,22 +291,22 @@ impl Ledger {
         }
     }
 
-    /// The jobs without an outcome.
+    /// Returns the jobs without an outcome.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = JobId> {
         self.jobs.iter().filter(|job| job.outcome.is_none()).map(|job| job.id)
     }
 
-    /// Whether every job has an outcome.
+    /// Returns `true` if every job has an outcome.
     pub(crate) fn is_done(&self) -> bool {
         self.done == self.jobs.len()
     }
 
-    /// From the first enqueue to the first start of a stolen job, in milliseconds.
+    /// Returns the time from the first enqueue to the first start of a stolen job, in milliseconds.
     pub(crate) fn first_steal_ms(&self) -> Option<f64> {
         Some(self.first_steal_us?.saturating_sub(self.first_sent_us?) as f64 / 1_000.0)
     }
 
-    /// From the first enqueue to the last outcome, in milliseconds.
+    /// Returns the time from the first enqueue to the last outcome, in milliseconds.
     pub(crate) fn elapsed_ms(&self) -> Option<f64> {
         Some(self.lasted_us(self.last_end_us?)? as f64 / 1_000.0)
     }
@@ -414,7 +415,7 @@ mod tests {
     fn what_is_told_after_it_was_looked_up_is_the_same_outcome() {
         let mut ledger = ledger(1);
         ledger.look_up(id(0), 1, &answer(), 0);
-        // Not even its start had been told.
+        // Even the job's start is reported after the lookup.
         ledger.hear(1, &started(1, 0, false));
         ledger.hear(1, &ended(2, 0, Some(answer())));
         assert_eq!((ledger.looked_up, ledger.done, ledger.jobs[0].outcomes), (0, 1, 1));

@@ -44,7 +44,7 @@ mod tenants;
 mod verify;
 mod work;
 
-/// The exit status of a program that nobody reads any more: as if SIGPIPE had ended it.
+/// The exit status if the output pipe is closed. It matches termination by SIGPIPE.
 const OUTPUT_CLOSED: u8 = 128 + 13;
 
 /// Runs the demo.
@@ -70,8 +70,8 @@ pub(crate) fn run(args: &DemoArgs) -> ExitCode {
     }
 }
 
-/// Lives through a run; whether it was what it should be. Whatever the end, the nodes have ended and
-/// the temporary folder is gone.
+/// Sets up and executes a run, and returns whether it succeeded. Always stops the nodes and removes
+/// the temporary folder.
 async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, Stop> {
     let failed = |what: &str, e: &dyn std::fmt::Display| Stop::Failed(format!("{what}: {e}"));
     let signals = Signals::new().map_err(|e| failed("failed to install signal handlers", &e))?;
@@ -104,7 +104,7 @@ async fn live(args: &DemoArgs, screen: Screen, mut work: Work) -> Result<bool, S
     let files = std::mem::take(&mut work.found.files);
     let (sender, direct) = tokio::sync::oneshot::channel();
     let file_list = files.clone();
-    // A thread that nobody joins: an interrupted run does not wait for it.
+    // The thread is detached, so that an interrupted run does not wait for it.
     std::thread::Builder::new()
         .name("digests".into())
         .spawn(move || sender.send(Direct::compute(file_list)))
@@ -160,7 +160,7 @@ async fn through(
     let all = work.names.len();
     run.screen().live(&format!("all {all} nodes see each other after {converged_ms:.0} ms"))?;
     let direct = run.wait_for(direct).await?;
-    // A run that got stuck is reported too: what is lost is counted.
+    // A stalled run also gets a report, which counts its lost jobs.
     let stuck = match run.do_work().await {
         Ok(()) => None,
         Err(Stop::Failed(error)) => Some(error),
@@ -185,7 +185,7 @@ async fn through(
     let report = Report::new(&conditions, run.ledger(), &findings);
     let mut out = Ok(());
     if let Some(file) = &work.out {
-        // A pipe has no length.
+        // Truncation fails on a pipe, which is harmless.
         let _ = file.set_len(0);
         out = write_rows(&mut BufWriter::new(file), &work.names, run.ledger(), &direct);
     }
@@ -204,7 +204,7 @@ async fn through(
     Ok(report.is_success() && out.is_ok() && pictures.is_ok())
 }
 
-/// Failures that are told one by one.
+/// The maximum number of distinct errors that are printed.
 const FAILURES_TOLD: usize = 20;
 
 fn tell(screen: &Screen, report: &Report, findings: &Findings) -> Result<(), Stop> {
@@ -252,9 +252,10 @@ fn setups(
     folder: &Path,
     db: &Database,
 ) -> Vec<Setup> {
-    // Two demos at once are two meshes by their databases; a database that is kept is of one mesh.
+    // The name is fixed, because a reused database belongs to one mesh. Concurrent demos are kept
+    // apart by their databases.
     let mesh = "demo".to_owned();
-    // Bursts wait in the deque, where thieves find them.
+    // Make room for bursts in the deque, where their jobs can be stolen.
     let bursts = if args.page { 8 * plan::BURST_JOBS_MAX } else { 0 };
     let setup = |(index, id): (usize, &NodeId)| Setup {
         id: id.clone(),

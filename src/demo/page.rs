@@ -11,10 +11,11 @@ use meshwork_protocol::overview::compose::Viewpoint;
 use meshwork_protocol::store::StoreResult;
 use tokio::sync::{mpsc, oneshot};
 
-/// What was pressed and waits for the run; more requests wait with their connections.
+/// The maximum number of page actions queued for the run. Further HTTP requests wait for space.
 const PRESSED_MAX: usize = 16;
 
-/// What a person asks of the run, and where the answer goes. Changes of jobs go this way too, for its ledger.
+/// A user's action on the page, with its reply channel. Retries and cancellations also go through
+/// the run, so that it can update its ledger.
 pub(crate) enum Pressed {
     Control { action: String, of: String, answer: oneshot::Sender<Result<String, String>> },
     Retry(Vec<JobId>, oneshot::Sender<StoreResult<Vec<JobId>>>),
@@ -45,7 +46,7 @@ impl Page {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `None` when the run is over.
+    /// Sends an action to the run and waits for the reply. Returns `None` if the run is over.
     async fn ask<T>(&self, pressed: impl FnOnce(oneshot::Sender<T>) -> Pressed) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.run.send(pressed(answer)).await.ok()?;

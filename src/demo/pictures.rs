@@ -8,15 +8,15 @@ use crate::demo::ledger::{Ledger, NodeEntry};
 use crate::demo::regions::REGIONS;
 use crate::demo::report::{Report, grouped};
 
-/// How a report begins.
+/// The opening text of every HTML report.
 pub(super) const REPORT_START: &str =
     "<!doctype html>\n<html lang=\"en\" data-meshwork=\"report\">";
 /// The files of `--svg`.
 pub(super) const FILES: [&str; 3] = ["slots.svg", "steals.svg", "waits.svg"];
-/// Steps of time that a run is cut into.
+/// The number of time buckets into which a run is divided.
 const STEPS: usize = 120;
 
-/// Writes those that were asked for. An error names the flag.
+/// Writes the plots requested by `--svg` and `--report`. An error names the flag.
 pub(super) fn write(args: &DemoArgs, report: &Report, ledger: &Ledger) -> Result<(), String> {
     let plots = || [slots(report, ledger), steals(ledger), waits(report, ledger)];
     if let Some(folder) = &args.svg {
@@ -49,7 +49,7 @@ and there is no overhead.
     )
 }
 
-/// The numbers and names of the regions that have nodes.
+/// Returns the indexes and names of the regions that have nodes.
 fn regions(ledger: &Ledger) -> impl Iterator<Item = (usize, &'static str)> {
     REGIONS.into_iter().enumerate().take(ledger.nodes.len())
 }
@@ -58,13 +58,14 @@ fn nodes_of(ledger: &Ledger, region: usize) -> impl Iterator<Item = &NodeEntry> 
     ledger.nodes.iter().skip(region).step_by(REGIONS.len())
 }
 
-/// All slots, and the least time in which they can do the work, in milliseconds.
+/// Returns the total number of slots, and the minimum time in which they can do the work, in
+/// milliseconds.
 fn bound(report: &Report) -> (f64, f64) {
     let slots = report.slots_per_node * report.nodes as u64;
     (slots as f64, (report.succeeded.div_ceil(slots) * report.work_ms) as f64)
 }
 
-/// Adds to each step of `step_us` the share of it that lies between two times.
+/// Adds to each bucket of length `step_us` the fraction of it that the given interval covers.
 fn spread(steps: &mut [f64], step_us: u64, (from_us, to_us): (u64, u64)) {
     for step in from_us / step_us..to_us.div_ceil(step_us) {
         let within = to_us.min((step + 1) * step_us) - from_us.max(step * step_us);

@@ -9,42 +9,42 @@ use meshwork_protocol::limits::LEASE_TERM_DEFAULT;
 
 use crate::demo::regions::longest_round_trip;
 
-/// Slots of a node.
+/// The number of slots per node.
 pub(crate) const SLOTS: usize = 4;
-/// The lease's term: short, so that a killed node's jobs are soon requeued.
+/// A short lease term, so that a killed node's jobs are requeued quickly.
 const LEASE: Duration = Duration::from_secs(3);
-/// Nodes for which that term is long enough, on a machine with two cores.
+/// The number of nodes for which `LEASE` is long enough on a two-core machine.
 const LEASE_NODES: usize = 10;
-/// Jobs in one request: its line is some tens of kilobytes.
+/// The number of jobs per request, which keeps its line to tens of kilobytes.
 const BATCH_JOBS: usize = 100;
-/// Most jobs of a burst.
+/// The maximum number of jobs in a burst.
 pub(crate) const BURST_JOBS_MAX: usize = 2_000;
-/// Least room of a deque.
+/// The minimum capacity of a deque.
 const BUFFER_MIN: usize = 64;
-/// What a node does without emulated latency: the defaults of the protocol.
+/// The steal threshold without emulated latency. Like `STEAL_BATCH`, it is the protocol's default.
 const STEAL_THRESHOLD: usize = 2;
 const STEAL_BATCH: usize = 16;
-/// Steals a second from one peer. Ten times the default: a thief that fills its deque asks in
-/// several steps, and here there are but two victims.
+/// The maximum number of steals per second from one peer. It is ten times the default, because a
+/// thief needs several requests to fill its deque, and the demo has only two victims.
 const STEAL_RATE_LIMIT: u32 = 100;
-/// Most jobs of one steal over a slow link.
+/// The maximum number of jobs per steal over a slow link.
 const STEAL_BATCH_MAX: usize = 256;
 
-/// Jobs of one request.
+/// The jobs of one enqueue request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// How many jobs have ended before these are enqueued.
+    /// The number of jobs that must finish before this batch is enqueued.
     pub(crate) after: usize,
-    /// Their numbers.
+    /// The sequence numbers of the jobs.
     pub(crate) seqs: Vec<usize>,
 }
 
-/// How many of the first nodes get four of five jobs: two, as long as others are left to steal.
+/// Returns how many nodes share 80% of the jobs: two, or one if two would leave no thief.
 pub(crate) fn busy_nodes(nodes: usize) -> usize {
     nodes.saturating_sub(1).clamp(1, 2)
 }
 
-/// The node to which job number `seq` is given.
+/// Returns the node that is given job number `seq`.
 pub(crate) fn home(seq: usize, nodes: usize) -> usize {
     let busy = busy_nodes(nodes);
     let (round, place) = (seq / 5, seq % 5);
@@ -55,8 +55,8 @@ pub(crate) fn home(seq: usize, nodes: usize) -> usize {
     }
 }
 
-/// What each node is given, in requests. `after` says how many jobs have ended before one is enqueued,
-/// and never less for a later one.
+/// Splits the jobs into batches for each node. `after(seq)` is the number of jobs that must finish
+/// before job `seq` is enqueued, and must be non-decreasing.
 pub(crate) fn batches(
     jobs: usize,
     nodes: usize,
@@ -74,19 +74,20 @@ pub(crate) fn batches(
     batches
 }
 
-/// The jobs of a burst, where each takes `work`: what keeps one node busy for ten seconds.
+/// Returns the size of a burst: enough jobs of duration `work` to keep one node busy for ten
+/// seconds.
 pub(crate) fn burst(work: Duration) -> usize {
     (SLOTS * 10_000 / work.as_millis().max(1) as usize).clamp(2 * SLOTS, BURST_JOBS_MAX)
 }
 
-/// These jobs, in requests that wait for nothing.
+/// Splits jobs into batches that are enqueued immediately.
 pub(crate) fn at_once(seqs: Range<usize>) -> Vec<Batch> {
     let seqs: Vec<_> = seqs.collect();
     seqs.chunks(BATCH_JOBS).map(|seqs| Batch { after: 0, seqs: seqs.into() }).collect()
 }
 
-/// The lease's term for a mesh of this many nodes. All renew in turn, in one file: with many, a node waits for
-/// its turn as long as the short term lasts.
+/// Returns the lease term for a mesh of this size. Renewals are serialized by one database file, so
+/// with many nodes, the wait for its write lock could exceed a short term.
 ///
 /// A node waits only a third of the term for the write lock, which a few preempted writers can use up. So the
 /// term is shorter than the default only in a run that `shows_kills`.
@@ -95,18 +96,21 @@ pub(crate) fn lease(nodes: usize, shows_kills: bool) -> Duration {
     if shows_kills { short } else { short.max(LEASE_TERM_DEFAULT) }
 }
 
-/// How the nodes steal.
+/// The nodes' work-stealing settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stealing {
     pub(crate) threshold: usize,
     pub(crate) batch: usize,
-    /// Steals a second from one peer; 0: no limit.
+    /// The maximum number of steals per second from one peer, or 0 for no limit.
     pub(crate) rate_limit: u32,
 }
 
 impl Stealing {
-    /// The protocol's defaults suit a round trip shorter than a job. Over a longer one a thief must
-    /// ask before it is idle: while a steal is in flight, its slots run what is left.
+    /// Chooses the settings for the emulated latency.
+    ///
+    /// The protocol's defaults suit a round trip shorter than a job. With a longer round trip, a
+    /// thief must steal before it is idle, so that its remaining jobs keep its slots busy until the
+    /// reply.
     pub(crate) fn on(latency: bool, nodes: usize, work_ms: u32) -> Self {
         if !latency {
             return Self {
@@ -123,8 +127,8 @@ impl Stealing {
     }
 }
 
-/// Room of node number `node`'s deque. The busy nodes hold all that they are given, so that nothing
-/// waits in the store for idle ones to claim.
+/// Returns the deque capacity of node number `node`. A busy node has space for all its jobs, so
+/// that none stay in the store for idle nodes to claim.
 pub(crate) fn buffer(node: usize, nodes: usize, jobs: usize, stealing: Stealing) -> usize {
     let least = BUFFER_MIN.max(stealing.threshold + stealing.batch);
     if node < busy_nodes(nodes) { least.max(jobs) } else { least }

@@ -6,7 +6,8 @@ use std::time::Duration;
 pub(crate) const REGIONS: [&str; 5] =
     ["us-east-1", "us-west-2", "eu-west-1", "ap-southeast-1", "sa-east-1"];
 
-/// Where the page draws them, as shares of its width and height: as on a map, but moved apart.
+/// The position of each region on the page, as fractions of its width and height. The layout
+/// follows a map, but is spread out.
 pub(crate) const PLACES: [(f64, f64); 5] =
     [(0.36, 0.0), (0.0, 0.36), (0.78, 0.04), (1.0, 0.76), (0.4, 1.0)];
 
@@ -23,22 +24,22 @@ pub(crate) const ONE_WAY_MS: [[u32; 5]; 5] = [
     /* sa-east */ [57, 88, 89, 163, 1],
 ];
 
-/// The name of node number `index`: its region, and from the sixth on a letter for its zone.
+/// Returns the name of node number `index`: its region, plus a zone letter from the sixth node on.
 ///
-/// `index` is below 26 times the number of regions.
+/// `index` must be below 26 times the number of regions.
 pub(crate) fn node_name(index: usize) -> String {
     let region = REGIONS[index % REGIONS.len()];
     let zone = u8::try_from(index / REGIONS.len()).expect("a demo has few nodes");
     if zone == 0 { region.into() } else { format!("{region}{}", char::from(b'a' + zone)) }
 }
 
-/// The one-way latency between two nodes by their names; none when either is in no known region.
+/// Returns the one-way latency between two named nodes, or `None` if either region is unknown.
 pub(crate) fn one_way(from: &str, to: &str) -> Option<Duration> {
     let ms = ONE_WAY_MS[region_of(from)?][region_of(to)?];
     Some(Duration::from_millis(u64::from(ms)))
 }
 
-/// The longest round trip between any two of the first `nodes` nodes.
+/// Returns the longest round trip between any two of the first `nodes` nodes.
 pub(crate) fn longest_round_trip(nodes: usize) -> Duration {
     let regions = nodes.min(REGIONS.len());
     let rows = ONE_WAY_MS.iter().take(regions);
@@ -46,7 +47,7 @@ pub(crate) fn longest_round_trip(nodes: usize) -> Duration {
     Duration::from_millis(2 * u64::from(longest))
 }
 
-/// The number of a node's region.
+/// Returns the index of a node's region.
 pub(crate) fn region_of(node: &str) -> Option<usize> {
     REGIONS.iter().position(|region| {
         node.strip_prefix(region).is_some_and(|zone| {

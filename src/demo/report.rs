@@ -13,7 +13,7 @@ use crate::demo::ledger::{JobEntry, Ledger, Outcome, wait_ms};
 use crate::demo::tenants::{Part, Tenants};
 use crate::demo::verify::{Direct, Findings};
 
-/// The result of a run. Programs read these names: new ones are added at the end.
+/// The result of a run. Scripts depend on these field names. Add new fields at the end.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) nodes: usize,
@@ -24,52 +24,52 @@ pub(crate) struct Report {
     pub(crate) lost: u64,
     /// Jobs with two recorded outcomes.
     pub(crate) duplicates: u64,
-    /// Executions beyond the first.
+    /// The number of starts beyond each job's first.
     pub(crate) reruns: u64,
     pub(crate) requeued: u64,
     pub(crate) steals: u64,
     pub(crate) stolen: u64,
-    /// From the start of the mesh until every node saw every other.
+    /// The time from the start of the mesh until every node saw every other.
     pub(crate) converged_ms: Option<f64>,
-    /// From the first enqueue to the first start of a stolen job.
+    /// The time from the first enqueue to the first start of a stolen job.
     pub(crate) first_steal_ms: Option<f64>,
-    /// From the first enqueue to the last outcome.
+    /// The time from the first enqueue to the last outcome.
     pub(crate) elapsed_ms: Option<f64>,
-    /// The share of all slots' time in which jobs did their waiting.
+    /// The fraction of total slot time that jobs spent in simulated I/O.
     pub(crate) efficiency: Option<f64>,
     pub(crate) per_node: Vec<NodeReport>,
     pub(crate) verified: bool,
     pub(crate) slots_per_node: u64,
     pub(crate) work_ms: u64,
-    /// As the run began; so is `stealing`.
+    /// Whether latency was emulated. Like `stealing`, this is the value at the start of the run.
     pub(crate) latency: bool,
     pub(crate) stealing: bool,
-    /// The last node that was.
+    /// The most recently killed node.
     pub(crate) killed: Option<String>,
-    /// Outcomes taken from the database, because the node that recorded them was killed before it
-    /// told.
+    /// The number of outcomes read from the database because their node was killed before it
+    /// reported them.
     pub(crate) looked_up: u64,
     pub(crate) problems: Vec<String>,
-    /// What each tenant waited, where there were two.
+    /// The wait times per tenant, with `--tenants`.
     pub(crate) tenants: Option<TenantsReport>,
-    /// Of the jobs, those of bursts from the page.
+    /// The number of jobs added by bursts from the web page.
     pub(crate) added: u64,
-    /// Jobs that were cancelled there.
+    /// The number of jobs cancelled from the web page.
     pub(crate) cancelled: u64,
 }
 
-/// What the small tenant waited alone and beside the large one.
+/// The small tenant's wait times with and without the large tenant's load.
 #[derive(Debug, Serialize)]
 pub(crate) struct TenantsReport {
     pub(crate) small_alone: PartReport,
     pub(crate) small_beside: PartReport,
     pub(crate) large: PartReport,
-    /// The small tenant's time to an outcome beside the large one, over that alone.
+    /// The small tenant's median time to an outcome under load, divided by its median when alone.
     pub(crate) ratio_median: Option<f64>,
     pub(crate) ratio_p99: Option<f64>,
 }
 
-/// How long jobs took from their enqueue, to their first start and to their outcome.
+/// The times from enqueue to first start and to outcome, for one group of jobs.
 #[derive(Debug, Serialize)]
 pub(crate) struct PartReport {
     pub(crate) jobs: usize,
@@ -79,7 +79,7 @@ pub(crate) struct PartReport {
     pub(crate) outcome_ms_p99: Option<f64>,
 }
 
-/// One node's part.
+/// The results of one node.
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeReport {
     #[serde(skip)]
@@ -89,7 +89,7 @@ pub(crate) struct NodeReport {
     pub(crate) ran: u64,
     pub(crate) stolen_in: u64,
     pub(crate) stolen_out: u64,
-    /// From a job's enqueue to its first start here.
+    /// The median time from a job's enqueue to its first start on this node.
     pub(crate) wait_ms_median: Option<f64>,
     pub(crate) wait_ms_p99: Option<f64>,
 }
@@ -207,7 +207,8 @@ impl Report {
             first_steal_ms: ledger.first_steal_ms().map(tenths),
             elapsed_ms: elapsed_ms.map(tenths),
             efficiency: elapsed_ms.map(|ms| {
-                // All jobs, but for those that were lost or failed: these may never have waited.
+                // Count only succeeded jobs, because lost or failed ones may never have reached
+                // their simulated I/O.
                 let work_ms = findings.succeeded as f64 * conditions.work_ms as f64;
                 (work_ms / (ms * slots as f64) * 10_000.0).round() / 10_000.0
             }),
@@ -229,12 +230,13 @@ impl Report {
         }
     }
 
-    /// Whether the run was what it should be: the demo's exit status.
+    /// Returns `true` if the run was verified and no job failed or was lost. This decides the exit
+    /// status.
     pub(crate) fn is_success(&self) -> bool {
         self.verified && self.failed == 0 && self.lost == 0
     }
 
-    /// The table and the totals, for people.
+    /// Formats the per-node table and the totals.
     pub(crate) fn text(&self) -> String {
         let mut table = Table::new();
         table.load_style(NOTHING);
@@ -313,7 +315,7 @@ impl Report {
     }
 }
 
-/// The lines of a table, with numbers on the right of their columns.
+/// Renders a table with its numeric columns right-aligned.
 fn lines(mut table: Table) -> String {
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
@@ -339,12 +341,12 @@ fn milliseconds(ms: Option<f64>) -> String {
     }
 }
 
-/// 2 and "job" as 2 jobs.
+/// Formats a count with its noun, such as `2 jobs`.
 pub(crate) fn counted(n: u64, what: &str) -> String {
     format!("{} {what}{}", grouped(n), if n == 1 { "" } else { "s" })
 }
 
-/// 1234567 as 1,234,567.
+/// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut text = String::new();
@@ -372,11 +374,11 @@ struct Row<'a> {
     error: Option<&'a str>,
 }
 
-/// Writes a line of JSON a job. A job that failed has its error and no digest; a path that is no
-/// text has its bytes beside it.
+/// Writes one line of JSON per job. A failed job has an error instead of a digest. A non-UTF-8 path
+/// is also written as bytes.
 ///
 /// # Errors
-/// The writer's.
+/// Returns any error of `writer`.
 pub(crate) fn write_rows<W: Write>(
     writer: &mut W,
     names: &[String],

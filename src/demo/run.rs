@@ -33,23 +33,23 @@ use crate::demo::report::grouped;
 use crate::demo::screen::Screen;
 use crate::demo::tenants::Tenants;
 
-/// Requests to one node that are not answered yet.
+/// The maximum number of enqueue requests in flight per node.
 const UNANSWERED_MAX: usize = 4;
-/// Nodes that start at the same time: more would only wait for each other's turn at the database.
+/// The maximum number of nodes that start concurrently. More would only contend for the database.
 const STARTING_MAX: usize = 5;
-/// Lines of a node's stderr that are passed on.
+/// The maximum number of stderr lines forwarded per node.
 const COMPLAINTS_MAX: usize = 20;
-/// How often what is not driven by a node's word is looked at.
+/// The interval of the periodic work that no node event triggers.
 const TICK: Duration = Duration::from_millis(50);
-/// Pause before a busy node is asked again.
+/// The backoff before a request to a busy node is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Quiet after which the database is asked for what a node could not tell.
+/// The time without progress after which unreported outcomes are read from the database.
 const LOOK_UP_AFTER: Duration = Duration::from_millis(500);
-/// Jobs in one look-up.
+/// The maximum number of jobs per lookup.
 const LOOK_UP_JOBS: usize = 500;
-/// Time for the database to answer.
+/// The timeout for a database request.
 const STORE_LIMIT: Duration = Duration::from_secs(10);
-/// Time for nodes to say what they see.
+/// The timeout for the nodes' status responses.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
 /// Time without any progress after which the run has failed.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -57,9 +57,9 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 /// Why a run ended before it was done.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// By this signal.
+    /// The demo received this signal.
     Interrupted(i32),
-    /// Nobody reads what it says.
+    /// The output pipe was closed.
     OutputClosed,
     Failed(String),
 }
@@ -73,14 +73,14 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// The node to kill, and after how many ended jobs.
+/// The node to kill, and the number of finished jobs at which to kill it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KillAt {
     pub(crate) node: usize,
     pub(crate) done: usize,
 }
 
-/// What a run is made of.
+/// The components and options of a run.
 pub(crate) struct Parts {
     pub(crate) names: Vec<String>,
     pub(crate) fleet: Fleet,
@@ -88,30 +88,30 @@ pub(crate) struct Parts {
     pub(crate) signals: Signals,
     pub(crate) store: StoreHandle,
     pub(crate) ledger: Ledger,
-    /// The job of each number.
+    /// Builds the job with a given sequence number.
     pub(crate) job: Box<dyn Fn(usize) -> Digest>,
     pub(crate) batches: Vec<VecDeque<Batch>>,
-    /// Whose jobs they are, if anybody's.
+    /// The assignment of jobs to tenants, with `--tenants`.
     pub(crate) tenants: Option<Tenants>,
     pub(crate) kill: Option<KillAt>,
-    /// How long a job waits, at least: no progress for that long means nothing.
+    /// The minimum duration of a job. The progress timeout allows for it.
     pub(crate) work: Duration,
     pub(crate) stealing: bool,
     pub(crate) latency: bool,
     pub(crate) page: Option<Arc<Page>>,
     pub(crate) pressed: mpsc::Receiver<Pressed>,
-    /// Whether the run goes on when the work is done, until a signal.
+    /// Whether the run stays open after all jobs have finished, until a signal arrives.
     pub(crate) lingers: bool,
 }
 
-/// The run.
+/// The parent process's state for one run.
 pub(crate) struct Run {
     parts: Parts,
     nodes: Vec<Node>,
-    /// What was asked and is not answered, by the request's number.
+    /// The enqueue requests in flight, by request id.
     unanswered: HashMap<u64, (usize, Batch)>,
     next_request: u64,
-    /// The last that was.
+    /// The most recently killed node.
     killed: Option<usize>,
     /// The node whose view of the members the page shows.
     observer: usize,
@@ -119,7 +119,7 @@ pub(crate) struct Run {
     switches: (bool, bool),
     /// When nodes were last asked for their figures.
     read: Instant,
-    /// A node that did things it has not told, because it was killed or did not keep up.
+    /// A node with unreported events, because it was killed or fell behind.
     untold: Option<usize>,
     started_us: u64,
     working: bool,
@@ -128,7 +128,7 @@ pub(crate) struct Run {
     ticks: Interval,
 }
 
-/// How a node's process stands.
+/// The status of a node's process.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Life {
     #[default]
@@ -152,20 +152,21 @@ impl Life {
 #[derive(Default)]
 struct Node {
     life: Life,
-    /// Whether a request for its figures is unanswered, and the number of the last one.
+    /// Whether a request for the node's figures is in flight. `last_read` is the id of the latest
+    /// such request.
     is_read: bool,
     last_read: u64,
     addresses: Option<(SocketAddr, SocketAddr)>,
     joining: bool,
-    /// The number of the last arrangement that it was sent, until it has applied it.
+    /// The request id of the latest arrangement, until the node has applied it.
     arranging: Option<u64>,
     present: usize,
-    /// Since when it sees every node.
+    /// The time since which this node has seen all nodes.
     converged_us: Option<u64>,
-    /// Its answer to the last question for its status.
+    /// The node's response to the latest status request.
     status: Option<Box<Status>>,
     unanswered: usize,
-    /// Not to be asked before this.
+    /// No batch is sent to the node before this time.
     busy_until: Option<Instant>,
     complaints: usize,
 }
@@ -204,21 +205,22 @@ impl Run {
         self.killed
     }
 
-    /// From the start of the mesh until every node saw every other; none before.
+    /// Returns the time from the start of the mesh until every node saw every other, or `None` if
+    /// that has not happened yet.
     pub(crate) fn converged_ms(&self) -> Option<f64> {
         let seen = self.nodes.iter().map(|node| node.converged_us);
         let last = seen.collect::<Option<Vec<_>>>()?.into_iter().max()?;
         Some(last.saturating_sub(self.started_us) as f64 / 1_000.0)
     }
 
-    /// Waits until the nodes are up, joins them to a mesh, and waits until each sees all.
+    /// Starts the nodes, joins them into a mesh, and waits until they all see each other.
     pub(crate) async fn form_mesh(&mut self) -> Result<f64, Stop> {
         for _ in 0..STARTING_MAX {
             self.start_next()?;
         }
         self.until("nodes to start", |run| run.nodes.iter().all(|n| n.addresses.is_some())).await?;
         self.started_us = now_us();
-        // The first node is everyone's seed, the second its own.
+        // The first node is the seed of all others, and uses the second node as its own seed.
         self.arrange(|node| Some(usize::from(node == 0)));
         self.until("nodes to see each other", |run| {
             run.nodes.iter().all(|node| node.joining) && run.converged_ms().is_some()
@@ -227,7 +229,8 @@ impl Run {
         Ok(self.converged_ms().expect("it was waited for"))
     }
 
-    /// Gives out the jobs, and waits until each has an outcome and nodes have told all.
+    /// Enqueues the jobs, and waits until each has an outcome and the nodes have sent all their
+    /// events.
     pub(crate) async fn do_work(&mut self) -> Result<(), Stop> {
         self.working = true;
         self.parts.screen.start_bar(self.parts.ledger.jobs.len());
@@ -248,25 +251,26 @@ impl Run {
         self.ask_statuses().await
     }
 
-    /// Rows of the jobs, from the database.
+    /// Reads the rows of all jobs from the database.
     pub(crate) async fn rows(&self) -> Result<HashMap<JobId, JobRow>, Stop> {
         let ids: Vec<_> = self.parts.ledger.jobs.iter().map(|job| job.id).collect();
         Ok(self.look_up(&ids).await?.into_iter().map(|row| (row.id, row)).collect())
     }
 
-    /// Ends the nodes.
+    /// Stops the nodes.
     pub(crate) async fn end_nodes(&mut self) {
         self.parts.fleet.end().await;
     }
 
-    /// Ends the nodes, and closes the database: as the last to do so, this tidies its files up.
+    /// Stops the nodes and closes the database. Closing the last connection cleans up the
+    /// database's auxiliary files.
     pub(crate) async fn end(mut self) {
         self.end_nodes().await;
-        // A database that does not answer is left as it is; it is whole all the same.
+        // An unresponsive database is left unclosed, which does not corrupt it.
         let _ = timeout(STORE_LIMIT, self.parts.store.close()).await;
     }
 
-    /// Lives on until `done`; what the nodes say changes the run's state.
+    /// Processes events until `done` returns `true`.
     async fn until(&mut self, what: &str, done: fn(&Self) -> bool) -> Result<(), Stop> {
         self.progress = Instant::now();
         while !done(self) {
@@ -289,7 +293,7 @@ impl Run {
         Ok(())
     }
 
-    /// Waits for what is computed beside the run; the nodes are heard meanwhile.
+    /// Waits for the result of a background thread, while processing the nodes' events.
     pub(crate) async fn wait_for<T>(
         &mut self,
         mut receiver: tokio::sync::oneshot::Receiver<T>,
@@ -305,7 +309,8 @@ impl Run {
         }
     }
 
-    /// The first signal ends a run that lingers in order.
+    /// Handles a signal. A run that stays open ends gracefully at the first signal. Any other
+    /// signal interrupts the run.
     async fn signalled(&mut self, signal: i32) -> Result<(), Stop> {
         if !(self.working && std::mem::take(&mut self.parts.lingers)) {
             return Err(Stop::Interrupted(signal));
@@ -316,13 +321,14 @@ impl Run {
                 .text("waiting for the remaining jobs; press Ctrl-C again to exit immediately\n")?;
             self.report_hold().await?;
         }
-        // An action is refused only after the report, which its effect could change.
+        // Reject page actions only after `report_hold`, because a user's next action could change
+        // what it reports.
         self.parts.pressed.close();
         while self.parts.pressed.try_recv().is_ok() {}
         Ok(())
     }
 
-    /// The nodes that run.
+    /// Returns the indexes of the running nodes.
     fn up(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].life == Life::Up).collect()
     }
@@ -369,7 +375,7 @@ impl Run {
                 self.complained(node, &line);
                 Ok(())
             }
-            // It may have been killed in the middle of a line.
+            // The node may have been killed in the middle of a line.
             Heard::Garbled(_) if self.nodes[node].life == Life::Ending => Ok(()),
             Heard::Garbled(what) => {
                 Err(self.fault(node, &format!("sent an invalid message: {what}")))
@@ -516,11 +522,12 @@ impl Run {
             return Ok(());
         }
         self.parts.screen.flush_steals()?;
-        // Not at the news of an end, so that when a job comes does not depend on when a slot is free.
+        // Send batches on the tick and not when a job finishes, so that arrivals do not coincide
+        // with free slots.
         for node in self.up() {
             self.send_batches(node);
         }
-        // A kill of the first jobs is due before any has ended.
+        // A kill at 0% is due before any job has finished.
         if self.unanswered.is_empty() {
             self.kill_when_due()?;
         }
@@ -534,7 +541,7 @@ impl Run {
         Ok(())
     }
 
-    /// Asks the database for outcomes that a node had no time to tell.
+    /// Reads the outcomes that a node did not report from the database.
     async fn look_up_untold(&mut self, node: usize) -> Result<(), Stop> {
         let ids: Vec<_> = self.parts.ledger.unfinished().collect();
         for row in self.look_up(&ids).await? {
@@ -557,7 +564,7 @@ impl Run {
         Ok(rows)
     }
 
-    /// Asks every node for its status, and waits for the answers, within a bound.
+    /// Requests every node's status, and waits up to `STATUS_LIMIT` for the responses.
     async fn ask_statuses(&mut self) -> Result<(), Stop> {
         for node in 0..self.nodes.len() {
             self.nodes[node].status = None;
@@ -574,7 +581,7 @@ impl Run {
         Ok(())
     }
 
-    /// Says where things are when nothing moves.
+    /// Builds the error for a stalled run, with the status of each node and of the database.
     async fn stuck(&mut self, what: &str) -> Stop {
         let waited = self.progress.elapsed().as_secs();
         let mut text = format!("no progress for {waited} s while waiting for {what}\n");

@@ -15,19 +15,20 @@ use crate::cli::no_color;
 use crate::cli::text::fit;
 use crate::demo::report::{counted, grouped};
 
-/// Steals that have a line each within [`STEAL_LINES_EVERY`]; those beyond are told together.
+/// The maximum number of steals printed individually per [`STEAL_LINES_EVERY`]. The rest are
+/// summarized in one line.
 const STEAL_LINES_MAX: u32 = 4;
 const STEAL_LINES_EVERY: Duration = Duration::from_millis(400);
 
-/// Where text goes, and how much of it.
+/// The destination and verbosity of the output.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScreenOptions {
     pub(crate) headless: bool,
-    /// Stdout is for a program.
+    /// Whether stdout is reserved for the JSON result.
     pub(crate) json: bool,
 }
 
-/// The screen.
+/// The demo's terminal output.
 pub(crate) struct Screen {
     options: ScreenOptions,
     colored: bool,
@@ -36,7 +37,7 @@ pub(crate) struct Screen {
     told: HashMap<String, Change>,
 }
 
-/// Steals since the last time that all were told.
+/// The steals since the last summary.
 struct Steals {
     since: Instant,
     lines: u32,
@@ -72,10 +73,10 @@ impl Screen {
         }
     }
 
-    /// Text that is always shown.
+    /// Prints text, even in headless mode.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if the output is closed.
     pub(crate) fn text(&self, text: &str) -> io::Result<()> {
         self.bar.suspend(|| {
             if self.options.json {
@@ -86,25 +87,25 @@ impl Screen {
         })
     }
 
-    /// Something went wrong, or might have. Shown whatever becomes of stdout.
+    /// Prints an error or warning to stderr.
     pub(crate) fn problem(&self, text: &str) {
         let line = format!("{}\n", self.paint(Color::Red, &fit(text, io::stderr())));
-        // There is nobody left to tell that stderr is closed.
+        // If stderr is closed, there is nowhere to report that.
         let _ = self.bar.suspend(|| write_whole(&mut io::stderr().lock(), &line));
     }
 
-    /// The result, for a program: a line of its own on stdout.
+    /// Prints the JSON result as one line on stdout.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if stdout is closed.
     pub(crate) fn result(&self, json: &str) -> io::Result<()> {
         write_whole(&mut io::stdout().lock(), &format!("{json}\n"))
     }
 
-    /// Something happened.
+    /// Prints a live event, except in headless mode.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if the output is closed.
     pub(crate) fn live(&self, text: &str) -> io::Result<()> {
         if self.options.headless { Ok(()) } else { self.text(&format!("  {text}\n")) }
     }
@@ -113,7 +114,7 @@ impl Screen {
         self.live(&self.paint(color, text))
     }
 
-    /// Shows the bar of `jobs` jobs.
+    /// Shows a progress bar for `jobs` jobs.
     pub(crate) fn start_bar(&mut self, jobs: usize) {
         if self.options.headless || !io::stderr().is_terminal() {
             return;
@@ -127,13 +128,13 @@ impl Screen {
         let target = ProgressDrawTarget::stderr();
         self.bar = ProgressBar::with_draw_target(Some(jobs as u64), target);
         let style = style.with_key("rate", |state: &ProgressState, w: &mut dyn fmt::Write| {
-            // A bar that cannot be written is no reason to fail.
+            // A failure to draw the bar is harmless.
             let _ = write!(w, "{:.0}/s", state.per_sec());
         });
         self.bar.set_style(style.progress_chars("━━─"));
     }
 
-    /// Moves the bar: how many jobs have ended, and how many of them were stolen.
+    /// Updates the bar with the numbers of finished and stolen jobs.
     pub(crate) fn progress(&self, done: usize, of: usize, stolen: u64) {
         if !self.bar.is_hidden() {
             self.bar.set_length(of as u64);
@@ -142,16 +143,16 @@ impl Screen {
         }
     }
 
-    /// Takes the bar away.
+    /// Removes the progress bar.
     pub(crate) fn end_bar(&mut self) {
         self.bar.finish_and_clear();
         self.bar = ProgressBar::hidden();
     }
 
-    /// A thief got jobs.
+    /// Prints a steal, or counts it for the next summary.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if the output is closed.
     pub(crate) fn steal(&mut self, thief: &str, victim: &str, jobs: u32) -> io::Result<()> {
         if self.steals.lines < STEAL_LINES_MAX {
             self.steals.lines += 1;
@@ -165,10 +166,10 @@ impl Screen {
         Ok(())
     }
 
-    /// Says of the steals that had no line, now and then.
+    /// Summarizes the steals that were not printed, at most once per `STEAL_LINES_EVERY`.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if the output is closed.
     pub(crate) fn flush_steals(&mut self) -> io::Result<()> {
         if self.steals.since.elapsed() < STEAL_LINES_EVERY {
             return Ok(());
@@ -181,10 +182,10 @@ impl Screen {
         self.live_in(Color::Cyan, &format!("{steals} moved {jobs}"))
     }
 
-    /// A node saw a change of the membership. It is told when the first node sees it.
+    /// Prints a membership change when the first node reports it.
     ///
     /// # Errors
-    /// When nobody reads any more.
+    /// Returns an error if the output is closed.
     pub(crate) fn membership(&mut self, by: &str, change: Change, member: &str) -> io::Result<()> {
         let (color, words) = match change {
             Change::Snapshot | Change::Updated => return Ok(()),

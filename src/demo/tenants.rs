@@ -3,24 +3,25 @@
 
 use meshwork::Tenant;
 
-/// Jobs of the large tenant for each that the small one has beside them.
+/// The number of the large tenant's jobs per concurrent job of the small tenant.
 const SKEW: usize = 100;
-/// Fewest jobs of such a run: one of the small tenant alone, one beside the others.
+/// The minimum number of jobs. It gives the small tenant one job alone, and one during the large
+/// tenant's flood.
 pub(crate) const JOBS_MIN: usize = SKEW + 2;
 
-/// What a job is part of.
+/// The group of the workload to which a job belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The small tenant's jobs before the flood.
     Alone,
     /// The large tenant's jobs.
     Flood,
-    /// The small tenant's jobs beside the flood.
+    /// The small tenant's jobs during the flood.
     Beside,
 }
 
 impl Part {
-    /// The tenant whose jobs these are.
+    /// Returns the tenant of this group's jobs.
     pub(crate) fn tenant(self) -> Tenant {
         let name = match self {
             Self::Flood => "large",
@@ -30,35 +31,37 @@ impl Part {
     }
 }
 
-/// Whose jobs are whose, and when they are enqueued.
+/// The assignment of jobs to tenants, and their enqueue schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tenants {
-    /// Jobs of the small tenant alone, and as many again beside the flood.
+    /// The number of jobs that the small tenant runs alone. It runs as many again during the flood.
     pub(crate) small: usize,
-    /// Jobs of the large tenant.
+    /// The number of the large tenant's jobs.
     pub(crate) large: usize,
 }
 
 impl Tenants {
-    /// Shares out at least [`JOBS_MIN`] jobs.
+    /// Splits `jobs` between the tenants. `jobs` must be at least [`JOBS_MIN`].
     pub(crate) fn new(jobs: usize) -> Self {
         let small = jobs / JOBS_MIN;
         Self { small, large: jobs - 2 * small }
     }
 
-    /// What job number `seq` is part of.
+    /// Returns the group of job number `seq`.
     pub(crate) fn part(&self, seq: usize) -> Part {
         match seq {
             _ if seq < self.small => Part::Alone,
             _ if seq < self.small + self.large => Part::Flood,
             _ if seq < 2 * self.small + self.large => Part::Beside,
-            // Bursts, from the page.
+            // Later jobs come from bursts on the web page.
             _ => Part::Flood,
         }
     }
 
-    /// How many jobs have ended before job number `seq` is enqueued. The small tenant's jobs are spread
-    /// over the flood from its first tenth, by when all of it is accepted, to its last.
+    /// Returns how many jobs must finish before job number `seq` is enqueued.
+    ///
+    /// The small tenant's jobs are spread between 10% and 90% of the flood's progress. By 10%, the
+    /// whole flood has been accepted.
     pub(crate) fn after(&self, seq: usize) -> usize {
         match self.part(seq) {
             Part::Alone => seq,

@@ -11,10 +11,10 @@ use meshwork_protocol::job::JobState;
 use crate::cli::digest::{Answer, digest_file};
 use crate::demo::ledger::{Ledger, Outcome};
 
-/// Problems that are printed; more are counted.
+/// The maximum number of problems that are printed. The rest are only counted.
 const PROBLEMS_MAX: usize = 20;
 
-/// Digests of files, computed here and not by a job.
+/// The reference digests, computed directly and not by jobs.
 #[derive(Debug)]
 pub(crate) struct Direct {
     files: Vec<PathBuf>,
@@ -28,7 +28,7 @@ impl Direct {
         Self { files, answers }
     }
 
-    /// The file of job number `seq`: the jobs cycle through the files.
+    /// Returns the file of job number `seq`. The jobs cycle through the files.
     pub(crate) fn file(&self, seq: usize) -> &Path {
         &self.files[seq % self.files.len()]
     }
@@ -38,14 +38,14 @@ fn direct(path: &Path) -> Result<Answer, String> {
     digest_file(path).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// What was found.
+/// The result of verifying a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
-    /// What should not be, at most [`PROBLEMS_MAX`] of it.
+    /// The first [`PROBLEMS_MAX`] problems.
     pub(crate) problems: Vec<String>,
-    /// How much of it there is.
+    /// The total number of problems.
     pub(crate) problem_count: usize,
-    /// Files whose bytes changed while the demo ran: their jobs answered for one of their states.
+    /// Files that changed during the run, so that their jobs may have digested either version.
     pub(crate) changed: BTreeSet<PathBuf>,
     /// Why jobs failed, each reason once with the number of jobs, in order of first appearance.
     pub(crate) failures: Vec<(String, usize)>,
@@ -56,7 +56,7 @@ pub(crate) struct Findings {
     pub(crate) lost: u64,
     /// Jobs with two outcomes.
     pub(crate) duplicates: u64,
-    /// Executions beyond the first.
+    /// The number of starts beyond each job's first.
     pub(crate) reruns: u64,
 }
 
@@ -65,7 +65,7 @@ impl Findings {
         self.problem_count == 0
     }
 
-    /// Something else is wrong with the run; it is the first thing to say.
+    /// Adds a problem with the run as a whole, at the front of the list.
     pub(crate) fn fail(&mut self, problem: String) {
         self.problem_count += 1;
         self.problems.insert(0, problem);
@@ -79,7 +79,7 @@ impl Findings {
     }
 }
 
-/// Compares what the nodes said with the database's rows and with the files.
+/// Compares the nodes' reports with the database's rows and with the files.
 pub(crate) fn verify(
     ledger: &Ledger,
     rows: &HashMap<JobId, JobRow>,
@@ -109,7 +109,7 @@ pub(crate) fn verify(
                 findings.succeeded += 1;
                 let before = &direct_answers.answers[seq % direct_answers.answers.len()];
                 if before.as_ref() != Ok(answer) {
-                    // The file may have been written to since.
+                    // The file may have changed since its reference digest was computed.
                     let after = now.entry(path).or_insert_with(|| direct(path));
                     if after == before {
                         findings.problem(format!(
@@ -188,7 +188,7 @@ mod tests {
     }
 
     impl Case {
-        /// Two jobs on each of the files `x` and `y`; all succeeded and everything agrees.
+        /// Creates a consistent run with two succeeded jobs for each of the files `x` and `y`.
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let files: Vec<_> = ["x", "y"].iter().map(|name| dir.path().join(name)).collect();

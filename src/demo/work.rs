@@ -11,21 +11,21 @@ use crate::demo::report::grouped;
 use crate::demo::tenants::{self, Tenants};
 use crate::demo::{pictures, regions};
 
-/// What there is to do.
+/// The demo's validated workload.
 pub(super) struct Work {
     pub(super) names: Vec<String>,
     pub(super) kill: Option<usize>,
     pub(super) root: PathBuf,
     pub(super) found: Found,
     pub(super) jobs: usize,
-    /// Whose jobs they are, where tenants were asked for.
+    /// The assignment of jobs to tenants, with `--tenants`.
     pub(super) tenants: Option<Tenants>,
-    /// Where one line a job goes; made now, so that a wrong path is known before the run.
+    /// The `--out` file. It is opened early, so that a bad path fails before the run.
     pub(super) out: Option<File>,
 }
 
 impl Work {
-    /// Finds the files, and checks what the command line asks for.
+    /// Finds the input files and validates the command line.
     pub(super) fn find(args: &DemoArgs) -> Result<Self, String> {
         let names: Vec<_> = (0..usize::from(args.nodes)).map(regions::node_name).collect();
         let kill = match &args.kill {
@@ -96,7 +96,8 @@ impl Work {
     }
 }
 
-/// Makes the file of a flag; one of an earlier run, which begins with `start`, stays until it is written over.
+/// Opens the output file of `flag` without truncating it. A non-empty file must begin with `start`,
+/// which marks it as the output of an earlier run.
 fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
     let failed = |e: std::io::Error| format!("{flag}: {}: {e}", path.display());
     if is_something_else(path, start).map_err(failed)? {
@@ -108,9 +109,9 @@ fn create(flag: &str, path: &Path, start: &[u8]) -> Result<File, String> {
     File::options().write(true).create(true).truncate(false).open(path).map_err(failed)
 }
 
-/// Whether a file is there that no earlier run has written.
+/// Returns `true` if `out` is a non-empty file that no earlier run wrote.
 fn is_something_else(out: &Path, start: &[u8]) -> std::io::Result<bool> {
-    // Looked at before it is opened: a pipe would block its opener.
+    // Check the file type first, because opening a FIFO would block.
     match std::fs::metadata(out) {
         Ok(found) if found.is_file() => {}
         Ok(_) => return Ok(false),
@@ -122,10 +123,10 @@ fn is_something_else(out: &Path, start: &[u8]) -> std::io::Result<bool> {
     Ok(!head.is_empty() && head != start)
 }
 
-/// How each row of `--out` begins.
+/// The prefix of each row of `--out`.
 const ROW_START: &[u8] = b"{\"seq\":";
 
-/// Files that the demo itself writes while it runs are not among its input.
+/// Returns the files that the demo writes during a run, which are excluded from its input.
 fn written_by_us(args: &DemoArgs) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::new();
     if let Some(db) = args.db.as_ref().and_then(|db| std::path::absolute(db.file()?).ok()) {

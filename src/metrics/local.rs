@@ -39,7 +39,8 @@ impl Collector for LocalMetrics {
     }
 }
 
-/// Sums the delays and the turns by type of actor, because a node has several tenant shards.
+/// Sums the scheduling delays and time slices by actor type, because a node has several tenant
+/// shards.
 fn actors<'a>(mesh: &Mesh, value: fn((Duration, u64)) -> Value<'a>) -> Vec<Series<'a>> {
     let mut sums = BTreeMap::<_, (Duration, u64)>::new();
     for (name, recorder) in &mesh.instruments().actors {

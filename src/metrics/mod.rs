@@ -120,8 +120,9 @@ fn rows<'a, V: Default>(
     table.iter().map(|(name, row)| (Some((label, name)), value(row))).collect()
 }
 
-/// Returns a total from the ledger for each tenant that has a label. The ledger keeps the busiest
-/// tenants, so a total may begin again at 0, which monitoring systems take for a restart.
+/// Returns a total from the usage ledger for each tenant that has a label. The ledger keeps only
+/// the busiest tenants, so a total may drop to 0, which monitoring systems treat as a counter
+/// reset.
 fn usage<'a>(
     sample: &'a Sample,
     total: fn(&TenantMetrics) -> u64,
@@ -140,7 +141,7 @@ impl<'a> Scrape<'a, '_, Sample> {
     fn counters(&mut self) -> fmt::Result {
         for (row, (name, _)) in MetricsSnapshot::default().rows().into_iter().enumerate() {
             let (name, value): (_, fn(u64) -> Value<'a>) = match name {
-                // It has a histogram.
+                // The round trip is exported as a histogram instead.
                 "round_trip_us" => continue,
                 "prefetch_count" => ("prefetches", Counter),
                 "gossip_bytes_sent" => ("gossip_sent_bytes", Counter),

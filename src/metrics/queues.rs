@@ -22,7 +22,7 @@ impl Collector for QueueMetrics {
         let latest: Vec<_> = self.0.iter().filter_map(Overviews::latest).collect();
         let mut gauges = Gauges(encoder);
         gauges.of_nodes(&latest)?;
-        // A node that has stopped keeps its last overview.
+        // Prefer a node whose store is healthy, because a stopped node keeps a stale overview.
         match latest.iter().find(|(it, _)| it.store.ok).or(latest.first()) {
             Some((overview, age)) => gauges.of_mesh(overview, *age),
             None => Ok(()),
@@ -32,7 +32,7 @@ impl Collector for QueueMetrics {
 
 type Labels<'a> = Vec<(&'static str, &'a str)>;
 
-/// The queues behind one value of the label `queue`.
+/// The queues that share one value of the `queue` label.
 struct Group<'a> {
     label: &'a str,
     jobs: [u64; Workload::STATUSES.len()],
@@ -53,7 +53,7 @@ fn groups(overview: &Overview) -> Vec<Group<'_>> {
         } else if overview.labels.len() >= LABELS_MAX || row.queue.as_str() == OTHER_LABEL {
             other.rows.push(row);
         }
-        // Any other queue has appeared since the count, and gets its label with the next one.
+        // Any other queue is newer than the last census, and gets its label with the next one.
     }
     groups.extend((!other.rows.is_empty()).then_some(other));
     groups
@@ -66,7 +66,7 @@ fn seconds(ms: u64) -> f64 {
 struct Gauges<'e>(DescriptorEncoder<'e>);
 
 impl Gauges<'_> {
-    /// Encodes one metric, unless it has no series. Its unit is that which its name ends in.
+    /// Encodes one metric, unless it has no series. The unit is taken from the name's suffix.
     fn family<'a>(
         &mut self,
         name: &str,
@@ -122,7 +122,8 @@ impl Gauges<'_> {
             (vec![("kind", kind.name())], items as f64)
         });
         self.family("attention", "Items that need an operator's attention.", items)?;
-        // Zeros would tell an autoscaler that there is no work.
+        // Export no counts before the first census, because an autoscaler would read zeros as no
+        // work.
         let Some(counted_ms) = overview.counted_ms else { return Ok(()) };
 
         let groups = groups(overview);

@@ -9,8 +9,8 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 
-/// Upper bounds of buckets, in microseconds: those at which a [`Histogram`] is exact.
-/// Prometheus interpolates between them, so each alert's threshold must be one.
+/// The upper bounds of the buckets, in microseconds. A [`Histogram`] is exact at these values.
+/// Prometheus interpolates between bounds, so each alert's threshold must be one of them.
 const BUCKETS_US: [u64; 21] = [
     100,
     250,
@@ -73,7 +73,7 @@ impl Value<'_> {
     }
 }
 
-/// The label that a series has beside `node`, if any, and its value.
+/// One series: an optional label in addition to `node`, and the metric's value.
 pub(super) type Series<'a> = (Option<(&'static str, &'a str)>, Value<'a>);
 
 /// Encodes metrics from one `T` per node.
@@ -83,7 +83,7 @@ pub(super) struct Scrape<'a, 'e, T> {
 }
 
 impl<'a, T> Scrape<'a, '_, T> {
-    /// One metric of all nodes. Its unit is that which its name ends in.
+    /// Encodes one metric for all nodes. The unit is taken from the name's suffix.
     pub(super) fn family(
         &mut self,
         name: &str,

@@ -91,14 +91,14 @@ use crate::wiring::placement::Placement;
 #[must_use = "a node runs only after start()"]
 pub struct MeshBuilder {
     pub(crate) config: Config,
-    /// In place of the default.
+    /// Overrides the default socket path. `Some(None)` disables the socket.
     status_socket: Option<Option<PathBuf>>,
     pub(super) program: Program,
     #[cfg(feature = "periodic")]
     periodic: Vec<Declaration>,
 }
 
-// This method is here because the builder depends on the handle, and not the other way round.
+// These methods are defined here so that the builder depends on `Mesh`, and not the reverse.
 impl Mesh {
     /// Returns a builder for a node that keeps its jobs in `store`, and needs no other setting.
     ///
@@ -143,7 +143,7 @@ impl MeshBuilder {
         }
     }
 
-    // Handlers, and what they share.
+    // Handlers and their shared data.
 
     /// Shares a value with all handlers, which receive it as a [`Data<T>`](crate::Data) argument.
     ///
@@ -442,7 +442,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Without all that reaches beyond the process or acts by itself. Jobs that need that can still be enqueued.
+    /// Removes the features that reach outside the process or act on their own, such as passes and
+    /// schedules. Jobs whose handlers need them can still be enqueued.
     pub(crate) fn isolated(mut self) -> Self {
         self.program.singletons.clear();
         #[cfg(feature = "periodic")]
@@ -984,7 +985,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Like [`handler_retention`](Self::handler_retention), for the other jobs of one queue.
+    /// Like [`handler_retention`](Self::handler_retention), but for the jobs of one queue. A
+    /// handler's periods take precedence.
     pub fn queue_retention(mut self, queue: &str, retention: Retention) -> Self {
         self.config.retention_rules.extend(rules_of(RuleScope::Queue, queue, retention));
         self
@@ -1092,7 +1094,7 @@ impl MeshBuilder {
         self.findings().await
     }
 
-    /// Boxed for the same reason as [`launch`](Self::launch).
+    /// Runs the checks. The future is boxed for the same reason as in [`launch`](Self::launch).
     fn findings(&self) -> LocalBoxFuture<'_, Vec<Finding>> {
         Box::pin(diagnose::run(&self.config, &self.program))
     }
@@ -1153,14 +1155,15 @@ impl MeshBuilder {
         let has_periodic = !periodic.is_empty();
         #[cfg(feature = "periodic")]
         mesh.start_scheduler(periodic);
-        // A caller who gives the start up has nothing to end the node by.
+        // If this future is dropped, the caller has no handle with which to stop the node.
         let given_up = EndWhenDropped(Some(mesh.clone()));
         if has_seeds {
             mesh.await_joined().await?;
         }
         #[cfg(feature = "periodic")]
         if has_periodic {
-            // The caller, or a script that waits for the socket, can then list, pause and trigger them.
+            // Store the schedules first, so that the caller, or a script that waits for the socket,
+            // can list, pause and trigger them.
             mesh.sweep_schedules(None).await;
         }
         if let Some(path) = status_socket.unwrap_or_else(|| Some(socket::default_path(mesh.id()))) {
@@ -1182,7 +1185,8 @@ impl MeshBuilder {
         Ok(self.launch_on_own_thread().await?.0)
     }
 
-    /// Boxed for the same reason as [`launch`](Self::launch).
+    /// Starts the node on a new thread. The future is boxed for the same reason as in
+    /// [`launch`](Self::launch).
     pub(crate) fn launch_on_own_thread(self) -> BoxFuture<'static, Launched> {
         Box::pin(self.start_thread())
     }
@@ -1198,7 +1202,7 @@ impl MeshBuilder {
                     Some(mesh) if wanted => {
                         mesh.stopped().await;
                     }
-                    // A caller who has given up wants no node.
+                    // The caller dropped its future, so shut the node down.
                     Some(mesh) => {
                         mesh.shutdown(Duration::ZERO).await;
                     }
@@ -1213,7 +1217,7 @@ impl MeshBuilder {
 
 type Launched = Result<(Mesh, Runners), StartError>;
 
-/// Ends the node, unless it is kept.
+/// A guard that shuts the node down when dropped, unless `keep` was called.
 struct EndWhenDropped(Option<Mesh>);
 
 impl EndWhenDropped {
@@ -1240,7 +1244,7 @@ mod tests {
     use crate::node::config::store::Kind;
     use crate::{Await, Enqueue, JobContext, JobError, Recorded};
 
-    /// What the node does whose actor `struck` ends.
+    /// Stops the actor with index `struck`, and returns its name and the node's stop reason.
     async fn end_of(struck: usize) -> Option<(&'static str, StopReason)> {
         let placement = Placement::default().tenant_arbiters(1);
         let builder = Mesh::builder("a").placement(placement);
@@ -1284,7 +1288,7 @@ mod tests {
         assert_eq!(ended.len(), 19, "{ended:?}");
     }
 
-    /// Enqueues another of its kind, if it says so.
+    /// A job that enqueues another job of its type if its flag is set.
     #[derive(Serialize, Deserialize)]
     struct Relay(bool);
 

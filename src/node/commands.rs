@@ -1,5 +1,5 @@
-//! What the binary needs from the library to run shell commands as handlers, and to manage schedules.
-//! This module is not part of the stable API.
+//! Library internals that the binary uses to run shell commands as handlers and to manage
+//! schedules. This module is not part of the stable API.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,7 +38,8 @@ pub async fn reload_schedules(mesh: &Mesh, builder: &MeshBuilder) {
     mesh.sweep_schedules(Some(schedules.collect())).await;
 }
 
-/// Leaves the shutdown after an operator's drain request to the caller, while it holds the result.
+/// Returns a watch for an operator's drain request. While the watch exists, the caller is
+/// responsible for the shutdown.
 pub fn watch_drain(mesh: &Mesh) -> DrainWatch {
     mesh.watch_drain()
 }
@@ -71,7 +72,7 @@ pub fn cancel_grace(builder: &MeshBuilder) -> Duration {
     builder.config.cancel_grace
 }
 
-/// Returns options for a handler that enforces timeouts itself, including those of single jobs.
+/// Returns options for a handler that enforces timeouts itself, including per-job overrides.
 pub fn self_timed() -> JobOptions {
     let mut options = JobOptions::new();
     options.is_self_timed = true;
@@ -84,7 +85,8 @@ pub fn node_error(delay: Duration, error: String) -> JobError {
     JobError::not_started(delay, error)
 }
 
-/// Returns the timeout of an attempt: that of its job, or else `handlers`, or else the default.
+/// Returns the timeout of an attempt: the job's override, or else the handler's timeout `handlers`,
+/// or else the default.
 pub fn timeout(cx: &JobContext, handlers: Option<Duration>) -> Duration {
     let default = crate::handler::options::TIMEOUT_DEFAULT;
     cx.0.job.spec.overrides.timeout.or(handlers).unwrap_or(default)

@@ -27,10 +27,10 @@ use crate::outcome::Outcome;
 impl MeshBuilder {
     /// Registers a batch handler, which receives several jobs in one call.
     ///
-    /// [`JobOptions::chunk`] sets how many. Jobs are enqueued as usual, and each keeps its own result,
-    /// attempts, limits and cancellation. A call uses one slot, and none while its jobs are gathered.
-    /// A job never dies of a failure of the whole call: it gets a call of its own first. The handler has no
-    /// steps and no `PgTransaction`.
+    /// [`JobOptions::chunk`] sets the number of jobs per call. Jobs are enqueued as usual, and each
+    /// keeps its own result, attempts, limits and cancellation. A call uses one slot, and none
+    /// while its jobs are being batched. If a whole call fails, a job is retried alone before it
+    /// can become dead. The handler has no steps and no `PgTransaction`.
     ///
     /// # Examples
     ///
@@ -75,8 +75,8 @@ impl MeshBuilder {
 
     /// Registers the handler of the [durable actors](DurableActor) `A` for the messages `M`.
     ///
-    /// A message that fails holds up its actor, so it gets 5 attempts of 30 s, with a backoff from 50 ms to
-    /// 1 s. Then it is dead, and the actor goes on.
+    /// A failing message blocks its actor, so it gets 5 attempts of 30 s, with a backoff from 50 ms
+    /// to 1 s. The message is then dead, and the actor continues with the next one.
     ///
     /// # Examples
     ///
@@ -98,8 +98,8 @@ impl MeshBuilder {
         self.actor_with::<A, M>(options.timeout(Duration::from_secs(30)))
     }
 
-    /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message holds
-    /// its actor until it succeeds or returns a permanent error.
+    /// Like [`actor`](Self::actor), with your own options. With `max_attempts(u32::MAX)`, a message
+    /// blocks its actor until it succeeds or returns a permanent error.
     ///
     /// `options` replaces all defaults of `actor`. [`JobOptions::new`] has the longer backoff and the
     /// timeout of 15 minutes that ordinary jobs get, so set both.
@@ -162,7 +162,8 @@ impl Mesh {
     pub async fn call<J: Job>(&self, job: Enqueue<J>) -> Result<J::Output, CallError> {
         may_await()?;
         let Some(message) = job.request().filter(|it| is_message(it)) else {
-            // A draining node starts no jobs, so its drain could wait for this caller in vain.
+            // Reject the job during a drain. The node would not start it, so the drain could wait
+            // for this caller in vain.
             let ticket = self.accept_job(job, false).await?;
             _ = self.stored_calls().send(ticket.id());
             return Ok(self.outcome(&ticket).await?.into_result()?);

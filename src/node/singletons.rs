@@ -84,7 +84,8 @@ impl<A: Actor> fmt::Debug for Singleton<A> {
     }
 }
 
-/// Gives one start of a [`Singleton`] its token, its node and the node's data. The actor may keep it.
+/// The fencing token, node handle and shared data for one start of a [`Singleton`]. The actor may
+/// keep it.
 #[derive(Clone)]
 pub struct SingletonContext {
     token: u64,
@@ -115,7 +116,7 @@ impl fmt::Debug for SingletonContext {
 }
 
 impl MeshBuilder {
-    /// Runs an actix actor on one of the nodes that register this `name` at a time.
+    /// Runs an actix actor on one node at a time, among the nodes that register this `name`.
     ///
     /// `create` gets a fencing token, which is greater for each start. The actor runs on a handlers'
     /// thread, without a slot. A second registration of a name replaces the first.

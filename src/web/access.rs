@@ -27,13 +27,13 @@ use crate::web::redaction::JobPart;
 use crate::web::refusal::Refusal;
 use crate::web::user::{Caller, Role, User};
 
-/// Wrong tokens a second that are compared for one machine. Past it no token of that machine is, a right one neither:
-/// the answer would tell them apart.
+/// The maximum number of wrong tokens per second from one machine. Beyond it, even a correct token
+/// is rejected, because the response would otherwise still confirm a guess.
 const WRONG_TOKENS_MAX: u32 = 5;
 /// The number of recent wrong tokens that are remembered. Repeating one is not a new guess, so a client
 /// with an outdated token does not lock out the others behind its proxy.
 const KNOWN_TOKENS_MAX: usize = 64;
-/// Headers by which a proxy says that a request is not its own.
+/// The headers that mark a request as forwarded by a proxy.
 const OF_PROXIES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
 type Login = Box<
@@ -112,7 +112,8 @@ pub enum WebError {
 pub struct Access {
     token: Zeroizing<String>,
     read_token: Option<Zeroizing<String>>,
-    // A closure's panic leaves no state of the policy half changed.
+    // The login hook. It is unwind safe, because a panicking closure cannot leave the policy half
+    // updated.
     login: AssertUnwindSafe<Option<Login>>,
     redaction: AssertUnwindSafe<Redaction>,
     is_local: bool,
@@ -122,7 +123,8 @@ pub struct Access {
 
 struct WrongTokens {
     rates: Rates<Option<IpAddr>>,
-    /// Hashes, because a wrong token may be the secret of another service.
+    /// The recent wrong tokens. Only hashes are kept, because a wrong token may be another
+    /// service's secret.
     known: VecDeque<u64>,
     hasher: RandomState,
 }
@@ -350,7 +352,8 @@ impl Access {
 
     pub(super) async fn may_look(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
         self.check_host(request)?;
-        // Another page could not read the answer, but could take up the places of readers.
+        // A cross-origin page could not read the response, but could exhaust the limit on
+        // concurrent readers.
         if matches!(header(request, "sec-fetch-site"), Some("cross-site" | "same-site"))
             && header(request, "sec-fetch-dest") != Some("document")
         {
@@ -393,7 +396,8 @@ impl Access {
         Ok(caller)
     }
 
-    /// The hook comes first, so that the application's own bearer tokens do not count as wrong guesses.
+    /// Authenticates a request. The login hook runs first, so that the application's own bearer
+    /// tokens do not count as wrong guesses.
     async fn authenticate(&self, request: &HttpRequest) -> Result<Caller, Refusal> {
         let Some(login) = &*self.login else { return self.check_token(request) };
         let refusal = match login(request.clone()).await {
@@ -485,7 +489,8 @@ pub(super) fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str
     request.headers().get(name)?.to_str().ok()
 }
 
-/// Not by `connection_info`, which believes `X-Forwarded-Host`: any page can send that to its own origin.
+/// Returns the request's host and port. This avoids `connection_info`, which trusts
+/// `X-Forwarded-Host`, a header that any page can send to its own origin.
 fn authority(request: &HttpRequest) -> Option<Authority> {
     request.uri().authority().cloned().or_else(|| header(request, "host")?.parse().ok())
 }
@@ -494,7 +499,7 @@ fn peer(request: &HttpRequest) -> Option<IpAddr> {
     request.peer_addr().map(|peer| peer.ip().to_canonical())
 }
 
-/// One address for all that a machine has to choose from.
+/// Maps all addresses that one machine can use, such as an IPv6 /64, to a single rate-limit key.
 fn machine(address: IpAddr) -> IpAddr {
     match address {
         _ if address.is_loopback() => Ipv6Addr::LOCALHOST.into(),

@@ -1,8 +1,8 @@
 //! Embeds the dashboard's static files from `page/`. They need no build step and load nothing from other
 //! origins.
 
-/// Scripts, styles and data of the page's own origin, and nothing else. Trusted Types without a policy: a browser refuses
-/// to take any string for markup.
+/// The Content Security Policy, which allows only same-origin scripts, styles and data. It requires
+/// Trusted Types but allows no policy for them, so browsers refuse to parse any string as markup.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";

@@ -1,7 +1,7 @@
 //! Logs each request for a change once: who sent it, from where, what it asked for, and the result.
 //!
-//! A middleware writes the entries, so no route can forget to. Requests that were not authenticated are
-//! not logged, because anybody could fill the log with them.
+//! A middleware writes the entries, so no route can omit them. Unauthenticated requests are not
+//! logged, because anybody could fill the log with them.
 
 use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::web::user::Caller;
 
-/// The most bytes of one text in an entry. It has room for about 100 job ids.
+/// The maximum length of one field of an entry. It fits about 100 job ids.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 struct Entry {
@@ -67,14 +67,14 @@ fn entry_of(request: &HttpRequest) -> Option<Rc<Entry>> {
     request.extensions().get().cloned()
 }
 
-/// Notes who sent the request.
+/// Records the request's authenticated caller.
 pub(super) fn identify(request: &HttpRequest, caller: &Caller) {
     if let Some(entry) = entry_of(request) {
         entry.caller.get_or_init(|| caller.clone());
     }
 }
 
-/// Notes what the request's body asks for. `detail` must not contain a job's arguments.
+/// Records a summary of the request's body. `detail` must not contain a job's arguments.
 pub(super) fn describe(request: &HttpRequest, detail: String) {
     if let Some(entry) = entry_of(request) {
         entry.detail.get_or_init(|| detail);
@@ -89,7 +89,7 @@ pub(super) fn enqueued(request: &HttpRequest, status: StatusCode, result: &str) 
     }
 }
 
-/// The middleware.
+/// Logs every authenticated request for a change, as actix-web middleware.
 pub(super) async fn log_changes(
     request: ServiceRequest,
     next: Next<BoxBody>,
@@ -121,7 +121,7 @@ pub(super) async fn log_changes(
     }))
 }
 
-/// Returns the sentence of a response, or else its whole JSON text.
+/// Returns a response's `done` or `error` message, or else its whole JSON text.
 fn result_of(body: &[u8]) -> String {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     body["done"].as_str().or(body["error"].as_str()).map_or_else(|| body.to_string(), Into::into)

@@ -1,4 +1,4 @@
-//! Limits on each connection of the standalone server that actix-web does not have.
+//! Per-connection limits for the standalone server, which actix-web does not provide.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -21,31 +21,34 @@ use crate::web::refusal::Refusal;
 
 /// The time for a client to send the head of its request.
 const HEAD_LIMIT: Duration = Duration::from_secs(2);
-/// That time is counted in this many sleeps, so that a stall of the server uses up only one of them.
+/// `HEAD_LIMIT` is split into this many sleeps, so that a stall of the server uses up only one of
+/// them.
 const HEAD_TICKS: u32 = 4;
 const HEAD_TOO_SLOW: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 /// The time for an authenticated client to send a body. It suffices for 1 MiB at 1 Mbit/s.
 pub(super) const BODY_LIMIT: Duration = Duration::from_secs(10);
-/// The most requests to the API that may wait for the store or for a body.
+/// The maximum number of API requests that may wait for the store or for a body.
 pub(super) const REQUESTS_MAX: usize = 128;
-/// The most of those requests that only read, so that readers cannot lock out producers and operators.
+/// The maximum number of read-only requests within `REQUESTS_MAX`, so that readers cannot lock out
+/// producers and operators.
 const READS_MAX: usize = 96;
 /// How often a waiting request checks that its client is still connected.
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 
-/// A second handle of a socket.
+/// A duplicate handle to a connection's socket, with the progress of its request.
 struct Connection {
     socket: std::net::TcpStream,
     has_asked: Cell<bool>,
     awaits_body: Cell<bool>,
-    /// Whether the request awaits an outcome, and needs to read the end of the stream.
+    /// Whether the request awaits an outcome, and so must be able to detect a disconnect.
     is_watched: Cell<bool>,
     is_shut: Cell<bool>,
 }
 
 impl Connection {
-    /// On macOS, shutting both directions at once fails if the client has shut one.
+    /// Shuts down each direction separately. On macOS, shutting down both at once fails if the
+    /// client has already shut one.
     fn close(&self) {
         self.shut(Shutdown::Write);
         self.shut(Shutdown::Read);
@@ -53,12 +56,12 @@ impl Connection {
 
     fn shut(&self, how: Shutdown) {
         self.is_shut.set(true);
-        // The client may have gone.
+        // The client may have disconnected.
         let _ = rustix::net::shutdown(&self.socket, how);
     }
 
     fn is_closed_by_client(&self) -> bool {
-        // A socket that this side has shut down also reads as ended.
+        // After a local shutdown, EOF does not mean that the client closed the socket.
         if self.is_shut.get() || self.socket.set_nonblocking(true).is_err() {
             return false;
         }
@@ -86,7 +89,7 @@ pub(super) fn stop_reading_soon(stream: &dyn Any, data: &mut Extensions) {
             sleep(HEAD_LIMIT / HEAD_TICKS).await;
         }
         if let Some(silent) = open.upgrade().filter(|it| !it.has_asked.get()) {
-            // The client may have gone.
+            // The client may have disconnected.
             let _ = rustix::io::write(&silent.socket, HEAD_TOO_SLOW);
             return silent.close();
         }
@@ -135,7 +138,7 @@ impl Drop for ClientWatch {
     }
 }
 
-/// Ends a connection at its second request.
+/// Closes a connection if it sends a second request.
 ///
 /// Even without keep-alive, actix-web answers all pipelined requests, and buffers the responses for a
 /// client that reads slowly.
@@ -152,7 +155,7 @@ pub(super) async fn answer_once(
     next.call(request).await
 }
 
-/// The places of the requests to the API that are in progress.
+/// Limits the number of API requests in progress.
 pub(super) struct Places {
     requests: Arc<Semaphore>,
     reads: Arc<Semaphore>,
@@ -181,14 +184,15 @@ impl Places {
     }
 }
 
-/// A place among the [`Places`], which is freed when it is dropped.
+/// Counts one request against the [`Places`] until it is dropped.
 pub(super) struct Place {
     _read: Option<OwnedSemaphorePermit>,
     _request: OwnedSemaphorePermit,
 }
 
 impl Place {
-    /// Returns the place of a request to the standalone server, for a response that outlasts its handler.
+    /// Returns the guard of a request to the standalone server, so that a response can hold it
+    /// after the handler returns.
     pub(super) fn of(request: &HttpRequest) -> Option<Rc<Self>> {
         request.extensions().get::<Weak<Self>>().and_then(Weak::upgrade)
     }
@@ -196,8 +200,8 @@ impl Place {
 
 /// Refuses requests to the API beyond [`REQUESTS_MAX`] or [`READS_MAX`].
 ///
-/// While the store hangs, they would take every connection, and the node would fail its liveness probe.
-/// The routes that show such an outage never wait long, and are exempt.
+/// While the store hangs, unlimited requests would take every connection, and the node would fail
+/// its liveness probe. The routes that report such an outage never wait long, and are exempt.
 pub(super) async fn leave_room(
     request: ServiceRequest,
     next: Next<impl MessageBody>,

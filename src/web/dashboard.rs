@@ -24,12 +24,14 @@ use crate::web::ration::{PAUSE_MAX, Ration};
 use crate::web::refusal::Refusal;
 use crate::web::source::{OfNode, Source};
 
-/// How long a report of health is answered again. Anybody may ask, and must not be able to keep the store busy.
+/// How long a health report is cached. Health checks are unauthenticated, so they must not be able
+/// to keep the store busy.
 const HEALTH_KEPT: Duration = Duration::from_millis(100);
-/// The most requests of each [kind](Waiting) that wait for a job's outcome. Each holds a connection.
+/// The maximum number of requests of each [kind](Waiting) that wait for a job's outcome. Each holds
+/// a connection.
 const WAITERS_MAX: usize = 64;
-/// The most searches and bulk actions of the API that run or wait for their turn: three for each of ten
-/// pages.
+/// The maximum number of running or queued searches and bulk actions. It allows three each for ten
+/// open pages.
 const SEARCHERS_MAX: usize = 32;
 
 /// A node's web dashboard, together with its HTTP API, metrics and health endpoints.
@@ -54,7 +56,8 @@ const SEARCHERS_MAX: usize = 32;
 #[derive(Clone)]
 pub struct Dashboard(pub(super) Arc<Shared>);
 
-/// Who waits for an outcome. Each kind has its own places, so that readers cannot lock out producers.
+/// The kind of request that waits for an outcome. Each kind has its own limit, so that readers
+/// cannot lock out producers.
 #[derive(Clone, Copy)]
 pub(super) enum Waiting {
     /// Follows or awaits an existing job.
@@ -77,7 +80,7 @@ pub(super) struct Shared {
     lookups: Ration,
     /// Reads of the history, which can be large and must not delay the others.
     charts: Ration,
-    /// Held by the one bulk action that runs. A bulk action paces itself.
+    /// Serializes bulk actions. They need no throttle, because each paces itself.
     pub(super) bulk: Mutex<()>,
     waiting_readers: Arc<Semaphore>,
     waiting_producers: Arc<Semaphore>,
@@ -101,7 +104,8 @@ impl Shared {
         jobs: Vec<JobId>,
     ) -> StoreResult<Vec<JobId>> {
         let changed = match action {
-            // The demo records these two in its ledger.
+            // Retries and cancellations go through the source, so that the demo can record them in
+            // its ledger.
             BulkAction::Retry => self.source.retry(jobs).await,
             BulkAction::Cancel => self.source.cancel(jobs).await,
             _ => self.admin().apply(action, jobs).await,
@@ -112,7 +116,7 @@ impl Shared {
         Ok(changed)
     }
 
-    /// Runs a search, which reads a bounded number of jobs, when its turn has come.
+    /// Runs a search, which reads a bounded number of jobs, in the throttled queue of scans.
     pub(super) async fn scan<T: 'static>(
         &self,
         read: impl AsyncFnOnce(Admin<'_>) -> StoreResult<T> + 'static,
@@ -121,7 +125,7 @@ impl Shared {
         self.scans.run(Some(PAUSE_MAX), async move { Ok(read(admin(&*source)).await?) }).await
     }
 
-    /// Runs cheap reads, when their turn has come.
+    /// Runs a cheap read in the throttled queue of lookups.
     pub(super) async fn look_up<T: 'static>(
         &self,
         read: impl AsyncFnOnce(Admin<'_>) -> Result<T, Refusal> + 'static,
@@ -177,7 +181,7 @@ impl Shared {
         })
     }
 
-    /// Returns the node, for what the demo cannot do. `action` completes "the demo cannot".
+    /// Returns the node. In the demo, which has none, returns the error "the demo cannot `action`".
     pub(super) fn node(&self, action: &str) -> Result<&Mesh, Refusal> {
         self.source.node().ok_or_else(|| {
             Refusal::conflict(format!(
@@ -283,7 +287,7 @@ impl std::fmt::Debug for Dashboard {
     }
 }
 
-/// The last report of one kind; one is made at a time.
+/// Caches the latest liveness or readiness report, and runs only one check at a time.
 #[derive(Default)]
 pub(super) struct Recent(Mutex<Option<(Instant, HealthReport)>>);
 
@@ -299,7 +303,8 @@ impl Recent {
     }
 }
 
-/// A handler reaches [`Shared`] by one of these alone, so none can forget its check.
+/// Defines an extractor that performs an access check. Handlers can reach [`Shared`] only through
+/// these extractors, so none can omit its check.
 macro_rules! proof {
     ($(#[$doc:meta])* $name:ident, $check:expr) => {
         $(#[$doc])*
@@ -322,14 +327,14 @@ macro_rules! proof {
 }
 
 proof!(
-    /// Nothing was checked.
+    /// Admits every request, without a check.
     Anybody, async |_, _| Ok(())
 );
 proof!(
-    /// The request may look.
+    /// Admits requests that may view data.
     Viewer, Access::may_look
 );
 proof!(
-    /// The request may change.
+    /// Admits requests that may make changes.
     Operator, |access, request| Access::may_change(access, request, OriginHeader::Required)
 );

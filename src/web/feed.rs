@@ -27,21 +27,21 @@ use crate::web::history::Point;
 use crate::web::model::{Model, Movement, merge_patch};
 use crate::web::source::Source;
 
-/// Readers at a time.
+/// The maximum number of concurrent readers.
 pub(super) const READERS_MAX: usize = 128;
 const FRAMES_A_SECOND: u32 = 4;
 
-/// Makes a reader, unless there are [`READERS_MAX`].
+/// Requests a new reader. The reply is `None` if there are already [`READERS_MAX`].
 #[derive(Message)]
 #[rtype(result = "Option<Reader>")]
 pub(super) struct Watch;
 
-/// The last ten minutes of a series.
+/// Requests the last ten minutes of a series.
 #[derive(Message)]
 #[rtype(result = "Vec<Point>")]
 pub(super) struct ReadPoints(pub(super) String);
 
-/// The owner of a key.
+/// Requests the owner of a key on the hash ring.
 #[derive(Message)]
 #[rtype(result = "Option<NodeId>")]
 pub(super) struct FindOwner(pub(super) String);
@@ -50,9 +50,9 @@ pub(super) struct FindOwner(pub(super) String);
 struct Frame {
     number: u64,
     state: Value,
-    /// The event for readers that have the frame before.
+    /// The incremental event for readers that received the previous frame.
     change: Bytes,
-    /// The state as text, once a reader needs it.
+    /// The full state as JSON, serialized when a reader first needs it.
     whole: OnceLock<String>,
 }
 
@@ -72,7 +72,8 @@ impl Frame {
 pub(super) struct Reader(watch::Receiver<Arc<Frame>>);
 
 impl Reader {
-    /// Server-sent events: a snapshot, then changes; after frames that it was too slow for, a snapshot with their number.
+    /// Returns the server-sent events: a snapshot, and then changes. A reader that missed frames
+    /// gets a new snapshot with the number of missed frames.
     pub(super) fn events(mut self) -> impl Stream<Item = Result<Bytes, Infallible>> {
         self.0.mark_changed();
         futures_util::stream::unfold(
@@ -97,14 +98,15 @@ pub(super) struct Feed {
     ticks: u32,
 }
 
-/// The feed runs until this is dropped.
+/// A handle to the feed, which stops when the handle is dropped.
 pub(super) struct Started {
     pub(super) feed: Addr<Feed>,
     _stop: oneshot::Sender<()>,
 }
 
 impl Feed {
-    /// On a thread of its own: it takes no turn of a node's actors, and needs no `System` of the program.
+    /// Starts the feed on a dedicated thread, so that it neither delays the node's actors nor needs
+    /// the program's `System`.
     pub(super) fn start_on_thread(source: Arc<dyn Source>) -> io::Result<Started> {
         let (started, feed) = std::sync::mpsc::channel();
         let (stop, stopped) = oneshot::channel();
@@ -112,7 +114,7 @@ impl Feed {
             System::new().block_on(async move {
                 let (model, frames) = Default::default();
                 if started.send(Self { source, model, frames, ticks: 0 }.start()).is_ok() {
-                    // Nothing is ever sent.
+                    // No value is ever sent. This completes when the sender is dropped.
                     let _ = stopped.await;
                 }
             });
@@ -140,7 +142,8 @@ impl Feed {
         }));
     }
 
-    /// No interval, which would make up for the ticks that a suspended machine has missed.
+    /// Schedules the next tick. An interval timer is unsuitable, because it would catch up on the
+    /// ticks that a suspended machine missed.
     fn tick_later(ctx: &mut Context<Self>) {
         ctx.run_later(Duration::from_secs(1) / FRAMES_A_SECOND, Self::tick);
     }

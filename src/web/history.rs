@@ -10,19 +10,19 @@ use serde::Serialize;
 use crate::node::Sample;
 use crate::web::source::Reading;
 
-/// Points of a series, one a second.
+/// The maximum number of points in a series, at one per second.
 const POINTS_MAX: usize = 600;
 
 /// The last reading of each node.
 pub(super) type Readings = BTreeMap<NodeId, Arc<Reading>>;
 
-/// The sample before `sample`, unless its node has restarted in between.
+/// Returns the previous sample of the same node, unless the node has restarted since.
 pub(super) fn earlier<'a>(readings: &'a Readings, sample: &Sample) -> Option<&'a Sample> {
     let earlier = &readings.get(&sample.node)?.sample;
     (earlier.started_us == sample.started_us).then_some(earlier)
 }
 
-/// What each tenant has done between two samples, or since the node's start.
+/// Returns the increase of each tenant's counters since `earlier`, or else since the node started.
 pub(super) fn flows<'a>(
     earlier: Option<&'a Sample>,
     sample: &'a Sample,
@@ -33,7 +33,7 @@ pub(super) fn flows<'a>(
     })
 }
 
-/// One second of a series. Rates are jobs a second.
+/// One second of a series. Rates are in jobs per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Point {
     at_ms: u64,
@@ -48,7 +48,7 @@ pub(super) struct Point {
     wait_p99_ms: Option<f32>,
 }
 
-/// A point in the making. Quantiles cannot be added up; histograms can.
+/// Accumulates one point. Wait times are kept as a histogram, because quantiles cannot be summed.
 #[derive(Default)]
 struct Sum {
     point: Point,
@@ -77,13 +77,14 @@ impl Sum {
 #[derive(Default)]
 pub(super) struct History {
     series: BTreeMap<String, VecDeque<Point>>,
-    /// Those that have a series; it decides who counts as `other`, once.
+    /// The tenants that have their own series. This keeps the set of tenants under `other` stable.
     tenants: ByName<()>,
     last: Readings,
 }
 
 impl History {
-    /// Adds a point to each series. A node's rates are by its own clock, so it does not matter when it was asked.
+    /// Adds a point to each series. A node's rates use its own timestamps, so they do not depend on
+    /// when it was sampled.
     pub(super) fn record(&mut self, at_ms: u64, readings: &Readings) {
         let known = self.series.keys().map(|name| (name.clone(), Sum::default()));
         let mut sums: BTreeMap<String, Sum> = known.collect();
@@ -136,7 +137,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A node that has run `jobs` of the tenant "t" between two seconds, each after `wait_ms`.
+    /// Returns the reading of a node that ran `jobs` jobs of tenant "t" between the seconds
+    /// `started` and `taken`. Each job waited `wait_ms`.
     pub(in crate::web) fn reading(
         node: &str,
         [started, taken]: [u64; 2],

@@ -1,4 +1,4 @@
-//! The routes for jobs that predate `/api/v1`, and the changes of one job that both versions share.
+//! The job routes that predate `/api/v1`, and the single-job actions that both versions share.
 
 use std::str::FromStr;
 
@@ -18,13 +18,14 @@ use serde_json::{Value, json};
 use crate::web::dashboard::{Operator, Shared, Viewer};
 use crate::web::refusal::Refusal;
 
-/// Jobs of one page.
+/// The number of jobs per page.
 const LISTED: usize = 50;
 
 /// The response to a change.
 pub(super) type Done = Result<Json<Value>, Refusal>;
 
-/// Which jobs. Unknown parameters are refused: a misspelled one would widen a replay.
+/// The query parameters that select jobs. Unknown parameters are rejected, because ignoring a
+/// misspelled one would widen a manual retry.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Selection {
@@ -34,7 +35,7 @@ pub(super) struct Selection {
     key: Option<String>,
     newer_than_s: Option<u64>,
     older_than_s: Option<u64>,
-    /// The `next` of the answer before.
+    /// The `next` cursor of the previous response.
     before: Option<u64>,
 }
 
@@ -105,7 +106,7 @@ pub(super) async fn cancel(Operator(page): Operator, id: Path<String>) -> Done {
     change(&page, BulkAction::Cancel, parsed("job", &id)?).await.map_err(as_released)
 }
 
-/// The older routes report an unknown job as a conflict.
+/// Converts 404 to 409, because the older routes report an unknown job as a conflict.
 fn as_released(mut refusal: Refusal) -> Refusal {
     if refusal.status == StatusCode::NOT_FOUND {
         refusal.status = StatusCode::CONFLICT;
@@ -113,8 +114,8 @@ fn as_released(mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-/// Applies `action` to a job. After a retry, the answer counts the jobs that were cancelled because of
-/// the job, if there are any.
+/// Applies `action` to a job. After a retry, the response includes the number of the job's
+/// cancelled dependants, if it has any.
 pub(super) async fn change(page: &Shared, action: BulkAction, job: JobId) -> Done {
     let (wish, result) = match action {
         BulkAction::Retry => ("retry the job", "was requeued"),
@@ -160,7 +161,7 @@ pub(super) async fn retry_dependants_of(page: &Shared, job: JobId) -> Done {
     done(Ok(format!("{retried} of {all} dependent jobs were requeued")))
 }
 
-/// Retries one page of the dead; the caller goes on with `next`, so that no request lasts long.
+/// Retries one page of dead jobs. The client continues with `next`, which keeps each request short.
 pub(super) async fn replay(
     Operator(page): Operator,
     Query(jobs): Query<Selection>,
@@ -177,7 +178,7 @@ pub(super) async fn replay(
     Ok(Json(json!({ "retried": retried.len(), "next": next })))
 }
 
-/// The answer to a change: what was done, or why nothing was.
+/// Builds the response to a change: a success message, or a conflict with its reason.
 pub(super) fn done<T: Into<String>>(result: Result<T, T>) -> Done {
     let done = result.map_err(Refusal::conflict)?;
     Ok(Json(json!({ "done": done.into() })))

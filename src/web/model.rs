@@ -13,34 +13,35 @@ use serde_json::{Map, Value, json};
 use crate::web::history::{History, Readings, earlier, flows};
 use crate::web::source::Observation;
 
-/// Changes of the membership that are shown.
+/// The maximum number of membership changes that are shown.
 const LOG_MAX: usize = 50;
-/// Links that flash with gossip between two observations; of more, a random sample.
+/// The maximum number of links that flash with gossip per observation. If there are more, a random
+/// sample is shown.
 const PULSES_MAX: usize = 48;
-/// Places of the hash ring whose owners are drawn.
+/// The number of positions at which the hash ring is sampled for drawing.
 const RING_PLACES: u64 = 720;
 
-/// From, to, how many.
+/// A source node, a destination node and a count.
 type Traffic = (NodeId, NodeId, u64);
 
-/// What has moved between two observations.
+/// The traffic between two observations.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Movement {
-    /// Datagrams.
+    /// The number of gossip datagrams on each link.
     gossip: Vec<Traffic>,
-    /// Jobs, from victim to thief.
+    /// The number of stolen jobs, from victim to thief.
     steals: Vec<Traffic>,
 }
 
 #[derive(Default)]
 pub(super) struct Model {
     seen: Observation,
-    /// Also of nodes that tell nothing at present.
+    /// The latest reading of each node, including nodes that are not currently reporting.
     last: Readings,
     totals: Flow,
-    /// Jobs, by victim and thief.
+    /// The total number of stolen jobs, by victim and thief.
     stolen: BTreeMap<NodeId, BTreeMap<NodeId, u64>>,
-    /// The newest first.
+    /// Recent membership changes, newest first.
     log: VecDeque<Value>,
     pub(super) history: History,
 }
@@ -61,7 +62,8 @@ impl Model {
             let inward = |(peer, n): (&NodeId, u64)| (peer.clone(), node.clone(), n);
             moved.gossip.extend(now.gossip.heard_from.since(&before.gossip.heard_from).map(inward));
             moved.steals.extend(now.jobs.stolen_from.since(&before.jobs.stolen_from).map(inward));
-            // A thief that tells its own figures has told these.
+            // Use the victim's count only for thieves without readings, so that no steal is counted
+            // twice.
             let is_silent =
                 |thief| !seen.readings.contains_key(thief) && !self.last.contains_key(thief);
             let given =
@@ -92,7 +94,7 @@ impl Model {
         moved
     }
 
-    /// Ends a second of the history.
+    /// Adds the current second's points to the history.
     pub(super) fn record(&mut self, at_ms: u64) {
         self.history.record(at_ms, &self.seen.readings);
     }
@@ -131,7 +133,8 @@ fn drawn(ring: &HashRing) -> Value {
     json!({ "members": ring.members(), "shares": ring.shares(), "owners": owners.collect::<Vec<_>>() })
 }
 
-/// What turns `before` into `now`, as a JSON Merge Patch (RFC 7396). A `null` of the state means that nothing is there.
+/// Returns the JSON Merge Patch (RFC 7396) that turns `before` into `now`. A `null` in the state is
+/// equivalent to an absent value.
 pub(super) fn merge_patch(before: &Value, now: &Value) -> Value {
     let (Value::Object(before), Value::Object(now)) = (before, now) else { return now.clone() };
     let removed = before.keys().filter(|key| !now.contains_key(*key));

@@ -8,12 +8,12 @@ use tokio::sync::Mutex;
 
 use crate::web::refusal::Refusal;
 
-/// Reads take one part in this many of the time.
+/// Reads may take at most 1/`PARTS` of the time.
 const PARTS: u32 = 4;
-/// How much idle time is saved up, so that a person's first few searches need not pause.
+/// The maximum idle time that is saved up, so that a user's first few searches run without delay.
 const SAVED_MAX: Duration = Duration::from_secs(4);
-/// The longest pause after a read whose work is bounded. If such a read takes seconds, it has waited for
-/// the store, and an outage must not block reads for three times as long afterwards.
+/// The maximum delay after a read whose work is bounded. Such a read takes seconds only during a
+/// store outage, which must not then block reads for three times as long.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A queue of reads, which run one at a time.
@@ -24,8 +24,8 @@ pub(super) struct Ration {
 }
 
 impl Ration {
-    /// Polls `read` when its turn has come. It then runs in a task of its own, so that a client which
-    /// disconnects still pays for it. The next read pauses for at most `pause_max`.
+    /// Runs `read` after the earlier reads and their delays. It runs in its own task, so that its
+    /// time counts even if the client disconnects. The next read is delayed by at most `pause_max`.
     pub(super) async fn run<T: 'static>(
         &self,
         pause_max: Option<Duration>,

@@ -59,14 +59,15 @@ pub fn scope(path: &str, dashboard: &Dashboard) -> impl HttpServiceFactory + use
         .wrap(headers)
 }
 
-/// The files hold no data, and ask for the token.
+/// Serves a static file. This needs no authentication, because the files hold no data and the page
+/// itself prompts for the token.
 async fn file(Anybody(page): Anybody, request: HttpRequest) -> Result<HttpResponse, Refusal> {
     page.access.check_host(&request)?;
     let asset: &&Asset = request.app_data().expect("its resource has it");
     Ok(HttpResponse::Ok().content_type(asset.kind).body(asset.text))
 }
 
-/// The page names its files relative to itself.
+/// Redirects to the path with a trailing slash, because the page uses relative URLs.
 async fn to_the_folder(request: HttpRequest) -> HttpResponse {
     let name = request.path().rsplit('/').next().unwrap_or_default();
     HttpResponse::PermanentRedirect()
@@ -80,7 +81,8 @@ async fn unknown() -> Result<HttpResponse, Refusal> {
     ))
 }
 
-/// OpenMetrics where that is accepted, as by Prometheus; else its older text format.
+/// Serves the metrics as OpenMetrics if the client accepts that, as Prometheus does, and otherwise
+/// in the older Prometheus text format.
 async fn metrics(Viewer(page): Viewer, request: HttpRequest) -> Result<HttpResponse, Refusal> {
     page.source.overviews().prepare_scrape().await;
     let mut body = String::new();
@@ -115,7 +117,7 @@ async fn events(Viewer(page): Viewer) -> Result<HttpResponse, Refusal> {
     let reader = page.started.feed.send(Watch).await?.ok_or_else(full)?;
     Ok(HttpResponse::Ok()
         .content_type("text/event-stream")
-        // Neither the app's compression nor a proxy may hold events back.
+        // Keep the app's compression and any proxy from buffering events.
         .insert_header(header::ContentEncoding::Identity)
         .insert_header(("x-accel-buffering", "no"))
         .streaming(reader.events().take_until(page.closed())))

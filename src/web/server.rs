@@ -20,15 +20,17 @@ use crate::web::dashboard::Dashboard;
 use crate::web::feed::READERS_MAX;
 use crate::web::routes::scope;
 
-/// The most open connections. Each takes two of the 1,024 files that a process usually may have, and
-/// others wait in the kernel. Long requests have their own limits, so 32 remain for health checks and
-/// other short requests.
+/// The maximum number of open connections. Further ones wait in the kernel's backlog.
+///
+/// Each connection takes two of a process's usual 1,024 file descriptors. Long requests have their
+/// own limits, which leaves 32 connections for health checks and other short requests.
 const CONNECTIONS_MAX: usize = READERS_MAX + REQUESTS_MAX + 32;
-/// Those that wait there.
+/// The number of connections that may wait in the kernel.
 const BACKLOG: i32 = 1_024;
-/// What the kernel keeps for a slow reader: it would grow to megabytes, which is minutes of events.
+/// The size of the kernel's send buffer. By default it would grow to megabytes for a slow reader,
+/// which is minutes of events.
 const SEND_BUFFER_BYTES: usize = 32 << 10;
-/// Time after which a client that takes nothing is dropped.
+/// The timeout after which a client that has stopped reading is disconnected.
 const STALL_LIMIT_MS: u32 = 30_000;
 
 /// A bound TCP socket on which [`serve`] can run the dashboard.
@@ -53,7 +55,7 @@ impl Listener {
         }
     }
 
-    /// Connections inherit the options.
+    /// Binds a listener and sets the socket options that its connections inherit.
     fn with_limits(addresses: &[SocketAddr]) -> io::Result<Self> {
         let listener = TcpListener::bind(addresses)?;
         rustix::net::listen(&listener, BACKLOG)?;
@@ -86,7 +88,7 @@ impl Serving {
 impl Drop for Serving {
     fn drop(&mut self) {
         self.dashboard.close();
-        // The order is sent by the call; the future would only wait.
+        // Calling `stop` sends the command. The returned future only waits for its completion.
         drop(self.server.stop(false));
     }
 }
@@ -116,7 +118,7 @@ pub fn serve(dashboard: &Dashboard, Listener(listener): Listener) -> Result<Serv
         .disable_signals()
         .max_connections(CONNECTIONS_MAX)
         .keep_alive(KeepAlive::Disabled)
-        // `stop_reading_soon` has the timeout instead.
+        // Disable this timeout, because `stop_reading_soon` enforces its own.
         .client_request_timeout(Duration::ZERO)
         .listen(listener)?
         .run();

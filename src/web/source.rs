@@ -75,11 +75,11 @@ pub struct Observation {
     pub demo: Option<Value>,
 }
 
-/// One node.
+/// The source of a single node's dashboard.
 pub(super) struct OfNode {
     mesh: Mesh,
     events: Mutex<BoxStream<'static, MembershipDelivery>>,
-    /// In place of the node's own passes.
+    /// A pass directory to show instead of the node's own.
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "there are no passes"))]
     passes: Option<PathBuf>,
 }

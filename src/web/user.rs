@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// What a [`User`] may do on a dashboard and in its HTTP API.
+/// The permissions of a [`User`] on a dashboard and in its HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -37,7 +37,7 @@ impl User {
     }
 }
 
-/// The sender of a request, by how it was authenticated.
+/// The sender of a request, and how it was authenticated.
 #[derive(Clone, Debug)]
 pub(super) enum Caller {
     /// A client on this machine, under a local policy.

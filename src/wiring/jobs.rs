@@ -34,7 +34,7 @@ use crate::wiring::record::{STORE, Wiring};
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::{self, UnstartedNode};
 
-/// The recipients of each actor of jobs.
+/// The recipients of each job actor.
 pub(super) struct Recipients {
     lease_keeper: lease_keeper::Recipients,
     collector: result_collector::Recipients,
@@ -42,12 +42,13 @@ pub(super) struct Recipients {
     stealer: stealer::Recipients,
     listener: steal_listener::Recipients,
     executor: tenant_executor::Recipients,
-    /// Of each shard.
+    /// The recipient that every shard reports to.
     shards: Recipient<Answered>,
 }
 
 impl Recipients {
-    /// `steals` says whether the deque owner sends the stealer for work.
+    /// Creates the recipients. If `steals` is set, the deque owner can request work from the
+    /// stealer.
     pub(super) fn new(
         w: &mut Wiring,
         to: &UnstartedNode,
@@ -172,39 +173,39 @@ impl Recipients {
     }
 }
 
-/// What the actors of jobs are made of.
+/// The state machines that the job actors drive.
 pub(crate) struct Machines {
     pub(crate) dispatcher: Dispatcher,
     pub(crate) thief: Thief,
-    /// How often one thief may ask.
+    /// The limit on each thief's steal requests.
     pub(crate) rate_limit: RateLimit,
-    /// It has the lease that the registration granted.
+    /// The lease state machine, which starts with the lease that the registration granted.
     pub(crate) leases: LeaseHolder,
 }
 
-/// How a node does jobs.
+/// The settings and resources of the job actors.
 pub(crate) struct Setup {
-    /// Handlers that run at once; 0: none ever.
+    /// The number of handlers that run concurrently. With 0, the node runs none.
     pub(crate) slots: usize,
-    /// Whether it steals, and lets others steal.
+    /// Whether the node steals jobs and lets other nodes steal from it.
     pub(crate) stealing: bool,
-    /// Takes the connections of thieves.
+    /// The listener for connections from thieves.
     pub(crate) steal: TcpListener,
     pub(crate) handlers: Arc<Handlers>,
-    /// Who is told of each attempt.
+    /// The hooks that are called for each attempt.
     pub(crate) hooks: Hooks,
-    /// Attempts of jobs that do not say how many, by handler.
+    /// The default attempt limit of each handler's jobs.
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
     pub(crate) extensions: Extensions,
-    /// What each tenant gets.
+    /// The weights and limits of the tenants.
     pub(crate) tenants: Arc<Tenants>,
     /// Time that a handler has to return once its job is cancelled.
     pub(crate) cancel_grace: Duration,
-    /// What the store hears of jobs that no node has accepted.
+    /// The store's notices about jobs that were enqueued without a node.
     pub(crate) notices: Option<Notices>,
 }
 
-/// The actors of jobs, still to be started.
+/// The job actors, connected but not yet started.
 pub(super) struct Jobs {
     pub(super) unstarted: unstarted::Jobs,
     pub(super) recipients: Recipients,
@@ -213,9 +214,11 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    /// Starts all of them, the deque and the collector first: the others send to these. What the
-    /// handlers need besides, `before_handlers` starts. Returns that, and the keeper of the lease apart:
-    /// it ends before the others.
+    /// Starts the job actors, beginning with the deque owner and the collector, to which the others
+    /// send messages. `before_handlers` then starts any other actors that handlers need.
+    ///
+    /// Returns its result and the lease keeper, which is kept out of `running` because it stops
+    /// first.
     pub(super) fn start<T>(
         self,
         w: &mut Wiring,

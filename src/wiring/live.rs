@@ -14,7 +14,7 @@ use crate::wiring::unstarted::UnstartedNode;
 
 const HUB: &str = "LiveHub";
 
-/// The name of the lease under which `TestMesh` claims jobs. No hub answers to it.
+/// The name of the lease under which `TestMesh` claims jobs. It has no hub, so it is not a peer.
 pub(crate) const TEST_LEASE: &str = "TestMesh::drain";
 
 /// Returns the function that builds the hub on its arbiter.

@@ -16,7 +16,7 @@ use crate::wiring::record::Wiring;
 use crate::wiring::shared::Shared;
 use crate::wiring::unstarted::{self, UnstartedNode};
 
-/// The recipients of each actor of membership.
+/// The recipients of each membership actor.
 pub(super) struct Recipients {
     socket: gossip_socket::Recipients,
     prober: swim_prober::Recipients,
@@ -24,7 +24,8 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    /// `transmit` takes datagrams, by whatever links there are to the socket.
+    /// Creates the recipients. `transmit` passes outgoing datagrams through the node's `Links` to
+    /// the socket.
     pub(super) fn new(w: &mut Wiring, to: &UnstartedNode, transmit: &Recipient<Transmit>) -> Self {
         let (membership, jobs) = (&to.membership, &to.jobs);
         Self {
@@ -63,24 +64,24 @@ impl Recipients {
     }
 }
 
-/// What the actors of membership are made of.
+/// The state machines that the membership actors drive.
 pub(crate) struct Machines {
     pub(crate) detector: Detector,
     pub(crate) members: Members,
 }
 
-/// The actors of membership, still to be started.
+/// The membership actors, connected but not yet started.
 pub(super) struct Membership {
     pub(super) unstarted: unstarted::Membership,
     pub(super) recipients: Recipients,
     pub(super) machines: Machines,
-    /// The socket of datagrams, and the listener of its port's streams.
+    /// The gossip port's UDP socket and TCP listener.
     pub(super) bound: Bound,
 }
 
 impl Membership {
-    /// Starts all of them on the control arbiter: what the others receive last, the socket, starts
-    /// last.
+    /// Starts the membership actors on the control arbiter. The socket starts last, because it
+    /// feeds the others.
     pub(super) fn start(
         self,
         w: &mut Wiring,

@@ -55,7 +55,7 @@ use crate::wiring::unstarted::UnstartedNode;
 pub(crate) use crate::wiring::jobs::{Machines as JobMachines, Setup as JobSetup};
 pub(crate) use crate::wiring::membership::Machines as MembershipMachines;
 
-/// What a node is wired from.
+/// The components from which a node is assembled.
 pub(crate) struct Parts {
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<PassParts>,
@@ -63,13 +63,13 @@ pub(crate) struct Parts {
     pub(crate) keyring: Keyring,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: StoreHandle,
-    /// The type of the store that was started for this node, if one was.
+    /// The type name of the store actor, if this node started its own.
     pub(crate) own_store: Option<&'static str>,
     #[cfg(feature = "postgres")]
     pub(crate) schema: Arc<str>,
     pub(crate) links: Arc<dyn Links>,
     pub(crate) gossip: Bound,
-    /// A ring that nobody is on yet.
+    /// An empty hash ring.
     pub(crate) ring: HashRing,
     pub(crate) membership: membership::Machines,
     pub(crate) jobs: jobs::Machines,
@@ -77,18 +77,18 @@ pub(crate) struct Parts {
     pub(crate) host: HostConfig,
     pub(crate) codecs: Arc<Codecs>,
     pub(crate) singletons: Singletons,
-    /// Where actors report their end, the store's included.
+    /// The channel on which all actors, including the store, report that they have stopped.
     pub(crate) deaths: Deaths,
     pub(crate) reports: mpsc::UnboundedReceiver<Death>,
 }
 
-/// A node's actors, started.
+/// A node's running actors.
 pub(crate) struct Wired {
     pub(crate) record: WiringRecord,
     pub(crate) deaths: Deaths,
-    /// In the order of their start; they are stopped in reverse.
+    /// The actors in start order. They are stopped in reverse.
     pub(crate) running: Vec<Running>,
-    /// Stopped before them.
+    /// The lease keeper, which is stopped before the actors in `running`.
     pub(crate) lease_keeper: Running,
     pub(crate) drain: DrainRecipients,
     pub(crate) retention: RetentionRecipients,
@@ -105,7 +105,7 @@ pub(crate) struct Wired {
     pub(crate) enqueuer: Enqueuer,
     pub(crate) live: Live,
     pub(crate) appender: Appender,
-    /// The store as the host of actors sees it.
+    /// The actor host's recipients for store requests.
     pub(crate) host_store: StoreRecipients,
     pub(crate) singletons: Recipient<CallSingleton>,
     pub(crate) collector: Addr<ResultCollector>,
@@ -121,7 +121,7 @@ pub(crate) struct Wired {
     pub(crate) passes: Option<WiredPasses>,
 }
 
-/// What the drain of a node asks, of its actors and of the store.
+/// The recipients to which a drain sends its requests.
 pub(crate) struct DrainRecipients {
     pub(crate) live: Live,
     pub(crate) close_stealer: Recipient<CloseStealer>,
@@ -136,13 +136,13 @@ pub(crate) struct DrainRecipients {
     pub(crate) release: Recipient<Call<Release>>,
     pub(crate) foretell: Recipient<Call<Foretell>>,
     pub(crate) retire: Recipient<Call<Retire>>,
-    /// Sent to a store that was started for this node.
+    /// Closes the store. Used only if this node started it.
     pub(crate) close: Recipient<Close>,
-    /// Its lease ends with the last handler.
+    /// The node's identity, whose lease the drain ends after the last handler.
     pub(crate) identity: Arc<Identity>,
 }
 
-/// What removes old jobs asks of the store, and what says whose it is to do.
+/// The store recipients of the retention task, and the hash ring that decides which node prunes.
 pub(crate) struct RetentionRecipients {
     pub(crate) prune: Recipient<Call<Prune>>,
     pub(crate) list: Recipient<Call<ListEnded>>,
@@ -151,7 +151,7 @@ pub(crate) struct RetentionRecipients {
     pub(crate) ring: Arc<ArcSwap<HashRing>>,
 }
 
-/// Who is told how far jobs are.
+/// The recipients of jobs' progress reports.
 pub(crate) struct ProgressRecipients {
     pub(crate) note: Recipient<Call<NoteProgress>>,
     pub(crate) events: Recipient<JobEvent>,
@@ -168,16 +168,16 @@ pub(crate) struct ReportRecipients {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Why a node was not wired. Nothing was started.
+/// An error while assembling a node. No actor was started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
-    /// The client of the passes gets no thread.
+    /// The pass client's thread could not be spawned.
     #[cfg(target_os = "linux")]
     #[error(transparent)]
     Passes(#[from] meshwork_actors::passes::directory::host::JoinError),
 }
 
-/// Makes every address, then every recipient, then every actor.
+/// Creates all addresses, then all recipients, and then starts the actors.
 pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireError> {
     let mut wiring = Wiring::default();
     let w = &mut wiring;
@@ -276,7 +276,7 @@ pub(crate) fn wire(mut parts: Parts, arbiters: &Arbiters) -> Result<Wired, WireE
         #[cfg(feature = "postgres")]
         schema: parts.schema,
     };
-    // The first handlers may begin before the start returns.
+    // Add these before any actor starts, because handlers may run before `start` returns.
     let extensions = parts.setup.extensions.with(enqueuer.clone()).with(StepStore::of(&store));
     let extensions = extensions.with(NodeFlows::new(deque.clone().recipient()));
     let (appender, appends) = Appender::new(store.append_output.clone(), live.clone());

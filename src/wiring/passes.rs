@@ -23,10 +23,10 @@ pub(super) use meshwork_actors::passes::messages::StopWorkers;
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::{CONTROL, WORK, Wiring, WiringRecord};
 
-/// What the passes of a process are made of.
+/// The components of a process's pass actors.
 pub(crate) struct PassParts {
     pub(crate) host: Arc<PassHost>,
-    /// Where this process submits.
+    /// The client, if this process submits passes.
     pub(crate) client: Option<PassClient>,
     pub(crate) registry: PassRegistry,
     pub(crate) worker: WorkerOptions,
@@ -34,18 +34,18 @@ pub(crate) struct PassParts {
     pub(crate) reclaimer: ReclaimerOptions,
 }
 
-/// The actors of passes, started.
+/// The running pass actors.
 pub(crate) struct WiredPasses {
     pub(crate) submitter: Option<Addr<PassSubmitter>>,
     pub(crate) worker: Addr<PassWorker>,
     pub(crate) watchdog: Addr<Watchdog>,
 }
 
-/// The actors of passes alone, in a process that is no node.
+/// Starts only the pass actors, for a process that is not a node.
 ///
 /// # Errors
 ///
-/// The client gets no thread. Nothing was started.
+/// Returns an error if the client's thread cannot be spawned. No actor is started in that case.
 pub(crate) fn wire_passes(
     parts: PassParts,
     arbiters: &Arbiters,
@@ -61,7 +61,7 @@ pub(crate) fn wire_passes(
     Ok((wired, wiring.into_record(), running))
 }
 
-/// The actors of passes, still to be started.
+/// The pass actors, connected but not yet started.
 pub(super) struct UnstartedPasses {
     parts: PassParts,
     submitter: Option<(Unstarted<PassSubmitter>, PassClient, pass_submitter::Recipients)>,
@@ -84,8 +84,8 @@ impl UnstartedPasses {
                     expect: w.recipient("PassSubmitter", collector),
                     expect_all: w.recipient("PassSubmitter", collector),
                 };
-                // Sent by the client's collector thread. At most one end for each pass that is
-                // expected.
+                // The client's collector thread sends these messages. They are bounded, because
+                // each expected pass completes at most once.
                 let completed: Recipient<Completed> = w.recipient("PassSubmitter", collector);
                 client.route_to(Box::new(move |ends| completed.do_send(Completed(ends))))?;
                 Some((submitter, client, recipients))

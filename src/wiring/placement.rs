@@ -32,7 +32,7 @@ use meshwork_protocol::limits::TENANT_ARBITERS_MAX;
 pub struct Placement {
     control: Option<ArbiterHandle>,
     work: Option<ArbiterHandle>,
-    /// None: of its own, as many as `tenant_arbiters` says.
+    /// The arbiters for handlers. If this is empty, the node creates `tenant_arbiters` of its own.
     tenants: Vec<ArbiterHandle>,
     tenant_arbiters: Option<usize>,
     store: Option<ArbiterHandle>,
@@ -47,7 +47,7 @@ impl Placement {
         Self::shared(Arbiter::try_current().as_ref())
     }
 
-    /// Everything on one given arbiter, or each on its own where none is given.
+    /// Places all actors on `arbiter`, or returns the default placement for `None`.
     fn shared(arbiter: Option<&ArbiterHandle>) -> Self {
         let arbiter = arbiter.cloned();
         Self {
@@ -105,29 +105,31 @@ impl Placement {
     }
 }
 
-/// A node's arbiters, and which of them it made itself.
+/// A node's arbiters, both those supplied by the user and those that it created.
 pub(crate) struct Arbiters {
     pub(crate) control: ArbiterHandle,
     pub(crate) work: ArbiterHandle,
-    /// At least one.
+    /// The arbiters of job handlers. Never empty.
     pub(crate) tenants: Vec<ArbiterHandle>,
-    /// At least one. They are those of the tenants if the node has not made its own.
+    /// The arbiters of durable actors. Never empty. They are shared with `tenants` unless the node
+    /// created separate ones.
     pub(crate) actors: Vec<ArbiterHandle>,
     has_own_for_actors: bool,
     pub(crate) store: ArbiterHandle,
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "it is only dropped"))]
     own: Own,
-    /// The node's own arbiters for handlers. Its handles share them, because the application may still
-    /// use a pooled connection that a handler has opened there.
+    /// The handler arbiters that the node created. `Mesh` handles keep them alive, because the
+    /// application may still use a pooled connection that a handler opened on one.
     pub(crate) of_handlers: Arc<Own>,
 }
 
-/// Arbiters that end with this, also where others could not be made.
+/// Arbiters that are stopped when this is dropped, including after a failure to create further
+/// ones.
 #[derive(Default)]
 pub(crate) struct Own(Vec<Arbiter>);
 
 impl Arbiters {
-    /// Arbiters for passes alone, which have no handlers and no store.
+    /// Creates the arbiters of a process that has only passes, and no handlers or store.
     #[cfg(target_os = "linux")]
     pub(crate) fn of_passes(placement: &Placement) -> std::io::Result<Self> {
         let mut placement = placement.clone();
@@ -157,7 +159,8 @@ impl Arbiters {
             let n = n.clamp(1, TENANT_ARBITERS_MAX);
             tenants = (0..n).map(|_| of_handlers.place(None)).collect::<Result<_, _>>()?;
         }
-        // A job that keeps its thread busy must not delay a call.
+        // Give durable actors separate arbiters, so that a job that keeps its thread busy cannot
+        // delay a call.
         let has_own_for_actors = has_actors && placement.tenants.is_empty();
         let shared = tenants.iter().take(if has_actors { usize::MAX } else { 1 });
         let actors = shared
@@ -176,8 +179,8 @@ impl Arbiters {
         })
     }
 
-    /// Those that nothing may block, each by its name. A database takes its time: the lease, which it
-    /// renews, says when that is too long.
+    /// Returns the arbiters that must never block, with their names. The store's arbiter is
+    /// excluded, because a database may be slow, and lease expiry already bounds that delay.
     pub(crate) fn unblocked(&self) -> Vec<(String, ArbiterHandle)> {
         let tenants = self.tenants.iter().enumerate();
         let tenants = tenants.map(|(n, arbiter)| (format!("tenant-{n}"), arbiter.clone()));
@@ -190,7 +193,7 @@ impl Arbiters {
             .collect()
     }
 
-    /// Ends the arbiters that this node made and that no handle shares, as a drop does.
+    /// Drops `self`, which stops the arbiters that this node created and that no handle shares.
     pub(crate) fn stop(self) {}
 }
 

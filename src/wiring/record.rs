@@ -9,23 +9,24 @@ use actix::prelude::*;
 use meshwork_actors::runtime::fair::FairContext;
 use meshwork_actors::runtime::start::Unstarted;
 
-/// The arbiter of deadlines: it carries nothing that a tenant can feed.
+/// The arbiter for time-critical actors. Tenants cannot cause work on it.
 pub(super) const CONTROL: &str = "control";
-/// The arbiter of the deque and what fills it.
+/// The arbiter of the deque and of the actors that fill it.
 pub(super) const WORK: &str = "work";
-/// The arbiters of handlers, counted from 0.
+/// The arbiters of job handlers, numbered from 0.
 pub(super) const TENANT: &str = "tenant-n";
-/// The arbiters of durable actors, counted from 0.
+/// The arbiters of durable actors, numbered from 0.
 pub(super) const ACTORS: &str = "actors-n";
 
 /// The arbiter of an embedded store.
 const STORE_ARBITER: &str = "store";
 
-/// Messages that an embedded store's mailbox holds for senders that wait for room.
+/// The capacity of an embedded store's actix mailbox. It applies only to senders that wait for
+/// space.
 pub(crate) const STORE_BOUND: usize = 4_096;
 
-/// Receives what the store is asked, whichever store that is: it is made before the wiring, and may
-/// be another node's too.
+/// The recorded name of the receiver of store requests. It is generic, because the store is created
+/// before the wiring and may be shared with other nodes.
 pub(super) const STORE: &str = "Store";
 
 /// A description of a node's actors and the connections between them, for inspection and tests.
@@ -74,14 +75,14 @@ pub struct Share {
     pub writes: bool,
 }
 
-/// Makes addresses and recipients, and records each.
+/// Creates addresses and recipients, and notes each in a `WiringRecord`.
 #[derive(Default)]
 pub(super) struct Wiring {
     record: WiringRecord,
 }
 
 impl Wiring {
-    /// The address of an actor that is started later.
+    /// Creates the address of an actor that is started later.
     pub(super) fn actor<A>(
         &mut self,
         name: &'static str,
@@ -95,7 +96,8 @@ impl Wiring {
         Unstarted::new(name, bound)
     }
 
-    /// The addresses of `n` actors of one type, each on an arbiter of its own. They are recorded as one.
+    /// Creates the addresses of `n` actors of one type, one per arbiter. They are recorded as a
+    /// single actor.
     pub(super) fn actors<A>(
         &mut self,
         name: &'static str,
@@ -110,7 +112,8 @@ impl Wiring {
         (0..n).map(|_| Unstarted::new(name, bound)).collect()
     }
 
-    /// What `from` sends to each of the actors `to`, which are of one type.
+    /// Returns a recipient for each of the actors `to`, and records one route from `from` to their
+    /// type.
     pub(super) fn recipients<A, M>(
         &mut self,
         from: &'static str,
@@ -127,12 +130,13 @@ impl Wiring {
         to.iter().map(|actor| actor.addr().recipient()).collect()
     }
 
-    /// The store that was started for this node.
+    /// Records the store actor that was started for this node.
     pub(super) fn own_store(&mut self, name: &'static str) {
         self.record.actors.push(ActorRecord { name, arbiter: STORE_ARBITER, bound: STORE_BOUND });
     }
 
-    /// What `from` sends to the actor `to`.
+    /// Returns the recipient through which `from` sends `M` to the actor `to`, and records that
+    /// route.
     pub(super) fn recipient<A, M>(&mut self, from: &'static str, to: &Unstarted<A>) -> Recipient<M>
     where
         A: Actor<Context = FairContext<A>> + Handler<M>,
@@ -142,7 +146,8 @@ impl Wiring {
         self.given(from, to.name(), &to.addr().recipient())
     }
 
-    /// What `from` sends to `to`, whose recipient was made elsewhere.
+    /// Records a route from `from` to `to` through an existing recipient, and returns a clone of
+    /// that recipient.
     pub(super) fn given<M>(
         &mut self,
         from: &'static str,
@@ -156,13 +161,13 @@ impl Wiring {
         recipient.clone()
     }
 
-    /// What `holder` reads of the state that actors share.
+    /// Records that `holder` reads the shared `state`, and returns a reference to it.
     pub(super) fn reads<T>(&mut self, holder: &'static str, state: &Arc<T>) -> Arc<T> {
         self.record.shares.push(Share { holder, state: innermost::<T>(), writes: false });
         state.clone()
     }
 
-    /// What `holder` writes of the state that actors share.
+    /// Records that `holder` writes the shared `state`, and returns a reference to it.
     pub(super) fn writes<T>(&mut self, holder: &'static str, state: &Arc<T>) -> Arc<T> {
         self.record.shares.push(Share { holder, state: innermost::<T>(), writes: true });
         state.clone()
@@ -173,7 +178,8 @@ impl Wiring {
     }
 }
 
-/// The name of a type without its path; of one that wraps another, the other's.
+/// Returns a type's name without its path. For a generic wrapper, returns the name of the wrapped
+/// type.
 fn innermost<T>() -> &'static str {
     type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>')
 }

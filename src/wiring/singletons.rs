@@ -26,11 +26,11 @@ type Create = Box<dyn Fn(u64, Extensions) -> Box<dyn Instance> + Send>;
 pub(crate) struct Definition {
     pub(crate) create: Create,
     pub(crate) revision: u32,
-    /// The reason why the node must not start with it.
+    /// The reason why the definition is invalid, which makes startup fail.
     pub(crate) problem: Option<String>,
 }
 
-/// What a node's singletons are wired from.
+/// The definitions and settings of a node's singletons.
 pub(crate) struct Singletons {
     pub(crate) definitions: BTreeMap<String, Definition>,
     pub(crate) crash_budget: usize,

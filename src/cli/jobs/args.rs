@@ -437,12 +437,12 @@ pub(crate) struct ResumeArgs {
     pub(crate) store: StoreArgs,
 }
 
-/// The state of a job, by its name.
+/// Parses the name of a job state.
 fn parse_state(text: &str) -> Result<JobState, String> {
     state_among(text, &JobState::ALL)
 }
 
-/// A state that nothing follows.
+/// Parses the name of a final job state.
 fn parse_final(text: &str) -> Result<JobState, String> {
     state_among(text, &[JobState::Succeeded, JobState::Cancelled, JobState::Dead])
 }
@@ -471,7 +471,8 @@ impl Past {
     }
 }
 
-/// A time without an offset is in UTC, like the times that the commands print.
+/// Parses an age or a date. A time without an offset is in UTC, like the times that the commands
+/// print.
 fn parse_past(text: &str) -> Result<Past, String> {
     let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     // jiff would accept a zone name such as `[Europe/Paris]` without an offset, and ignore it.

@@ -26,7 +26,8 @@ pub(crate) fn run_cancel(args: &CancelArgs) -> ExitCode {
     })
 }
 
-/// Prints the result of cancelling the jobs `ids` or running them now, and why any was left alone.
+/// Prints the result of cancelling the jobs `ids` or running them now, and the reason for each
+/// skipped job.
 pub(super) async fn report(
     admin: Admin<'_>,
     action: BulkAction,
@@ -51,7 +52,8 @@ pub(super) async fn report(
     print(format!("{result}\n").as_bytes())?;
     let mut seen: HashSet<&JobId> = done.iter().collect();
     let mut left: Vec<JobId> = ids.iter().filter(|id| seen.insert(id)).copied().collect();
-    // For the id of a duplicate from the inbox, `done` has the id of its holder.
+    // If an id names a duplicate from the inbox, `done` has the id of the job that holds its unique
+    // key instead.
     for (id, _) in admin.resolve(&left).await?.iter().filter(|(_, job)| done.contains(&job.id)) {
         left.retain(|it| it != id);
     }
@@ -92,7 +94,7 @@ fn print_pruned(args: &PruneArgs, Pruned { removed, kept }: Pruned, nodes: Optio
     text.lines().for_each(output::out);
 }
 
-/// Deletes old jobs, and returns their disk space.
+/// Deletes old jobs and frees their disk space.
 pub(crate) fn run_prune(args: &PruneArgs) -> ExitCode {
     let has_pruned = Cell::new(false);
     let status = database::ask(args.store.db.as_ref(), async |admin| {

@@ -15,7 +15,7 @@ use crate::cli::jobs::args::DeadArgs;
 use crate::cli::jobs::show;
 use crate::cli::text::{new_table, push};
 
-/// Shows the dead by what they died of.
+/// Prints the dead jobs, grouped by handler and error.
 pub(crate) fn run(args: &DeadArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |admin| {
         let mut pages = admin.pages(args.of.query(&[JobState::Dead]));

@@ -13,7 +13,7 @@ use crate::cli::jobs::import;
 use crate::cli::jobs::spec::Maker;
 use crate::cli::output;
 
-/// Stores what the arguments say.
+/// Runs `meshwork enqueue`.
 pub(crate) fn run(args: &EnqueueArgs) -> ExitCode {
     database::ask(args.store.db.as_ref(), async |admin| {
         let store = admin.store();

@@ -15,7 +15,7 @@ use crate::cli::text::print_exactly;
 
 type Json = Box<RawValue>;
 
-/// Stands for a job of any handler.
+/// A placeholder type for a job of any handler.
 #[derive(Serialize, Deserialize)]
 struct AnyJob;
 
@@ -41,7 +41,7 @@ impl Redact for Printed<'_> {
     }
 }
 
-/// Fails if the job does not succeed.
+/// Prints the job's output until it finishes. Returns a failure status unless the job succeeds.
 pub(super) async fn run(
     client: &Client,
     job: JobId,

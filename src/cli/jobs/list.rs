@@ -14,7 +14,7 @@ use crate::cli::jobs::{follow, show, tree};
 use crate::cli::output;
 use crate::cli::text::print;
 
-/// Most jobs that people are shown of those that one waits for.
+/// The maximum number of a job's prerequisites in the text output.
 const AWAITED_SHOWN: usize = 20;
 
 /// Lists jobs, or shows one.

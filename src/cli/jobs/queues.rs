@@ -37,7 +37,8 @@ impl Line {
     }
 }
 
-/// Takes a census of its own instead of the shared one, so it is current and needs no right to write.
+/// Counts the jobs of each queue. Takes a fresh census instead of using the shared one, so the
+/// counts are current and no write access is needed.
 async fn count(admin: Admin<'_>) -> StoreResult<(Vec<Line>, u64)> {
     let listed = admin.queues().await?;
     let paused = listed.iter().filter_map(|it| Some((it.queue.clone(), it.paused_ms?)));
@@ -66,7 +67,7 @@ pub(crate) fn run_pause(args: &PauseArgs) -> ExitCode {
     set_paused(&args.queue, true, &args.store)
 }
 
-/// Resumes it.
+/// Resumes a queue.
 pub(crate) fn run_resume(args: &ResumeArgs) -> ExitCode {
     set_paused(&args.queue, false, &args.store)
 }

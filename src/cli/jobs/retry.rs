@@ -16,7 +16,7 @@ use crate::cli::text::print;
 
 /// The number of refusals that are explained for jobs that the user did not name.
 const REFUSALS_SHOWN: usize = 20;
-/// The number of dependants that are counted for the offer to requeue them.
+/// The maximum number of cancelled dependants that are counted when suggesting `--dependants`.
 const OFFERED_MAX: usize = 1_000;
 
 pub(crate) fn run(args: &RetryArgs) -> ExitCode {

@@ -17,20 +17,20 @@ use serde_json::Value;
 use crate::cli::database::Fallible;
 use crate::cli::text::{has_room_for, new_table, print, push};
 
-/// An error in a table has no more characters.
+/// The maximum number of characters of an error in a table.
 const ERROR_CHARS_MAX: usize = 72;
-/// The options that the first rows of a job show.
+/// The options that already appear at the top of a job's details.
 const SHOWN_ABOVE: [&str; 4] = ["id", "tenant", "max_attempts", "priority"];
 
-/// One job whole, for programs.
+/// The JSON output for one job's details.
 #[derive(Serialize)]
 struct RecordLine<'a> {
     #[serde(flatten)]
     job: &'a Inspection,
     status: Option<JobStatus>,
-    /// Of a job in a final state.
+    /// The outcome, if the job is in a final state.
     outcome: Option<&'a str>,
-    /// What it waits for, or has.
+    /// The job's prerequisites, finished or not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<AwaitedLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,7 +64,7 @@ pub(super) fn record_json(
     })
 }
 
-/// How a job has ended, which its state alone does not always tell.
+/// Returns the name of a job's outcome, which can be more specific than its state.
 fn outcome(recorded: &Recorded) -> &'static str {
     match recorded {
         Recorded::Succeeded(_) => "succeeded",
@@ -81,7 +81,7 @@ pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("names, numbers and texts are JSON")
 }
 
-/// Prints `items` as JSON lines, or as a table, or prints `none` if there is no item for a table.
+/// Prints `items` as JSON lines or as a table. Prints `none` instead of an empty table.
 pub(crate) fn list(
     items: &[impl Serialize],
     json: bool,
@@ -97,7 +97,7 @@ pub(crate) fn list(
     Ok(ExitCode::SUCCESS)
 }
 
-/// A job a line; on a narrow terminal with the rest below it, in words.
+/// Formats jobs as a table, or as one paragraph each if the terminal is too narrow.
 pub(super) fn table(jobs: &[Listed], now_ms: u64) -> String {
     let mut table = new_table();
     table.set_header([
@@ -145,7 +145,7 @@ fn has_event(waits: &[Wait]) -> bool {
     waits.iter().any(|wait| wait.event().is_some())
 }
 
-/// What comes next for a job, or came last.
+/// Returns the `detail` column: what the job waits for, when it finished, or where it runs.
 fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) -> String {
     if *halted {
         return "waits for an operator".into();
@@ -170,7 +170,7 @@ fn then(Listed { summary: job, halted, waits_for, .. }: &Listed, now_ms: u64) ->
     }
 }
 
-/// All of a job, a line each; then the first jobs that it waits for, or has.
+/// Formats a job's details, one field per line, followed by its prerequisites, trace and attempts.
 pub(super) fn record(
     Inspection { job, halted, waits_for, started_attempts, .. }: &Inspection,
     standing: &Standing,
@@ -249,7 +249,7 @@ pub(super) fn record(
         text.push_str(&format!(
             "  {} attempt {attempt} on {node}: {}\n",
             time(*at_ms),
-            // Further lines are indented, so that none can pass for another attempt.
+            // Indent continuation lines, so that none can be mistaken for another attempt.
             clean(error).replace('\n', "\n    ")
         ));
     }
@@ -277,7 +277,7 @@ fn attempt(it: &AttemptRecord) -> String {
     text
 }
 
-/// A text without what a terminal would take for a command.
+/// Replaces control characters other than newlines, so that a terminal does not interpret them.
 pub(super) fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' { ' ' } else { c }).collect()
 }
@@ -288,7 +288,7 @@ pub(super) fn error_line(error: &str) -> String {
     in_a_line(last.filter(|_| error.contains("\n  File \"")).unwrap_or(error))
 }
 
-/// The beginning of a text, on one line.
+/// Truncates `text` and puts it on one line.
 pub(super) fn in_a_line(text: &str) -> String {
     let mut line: String = text.chars().take(ERROR_CHARS_MAX).collect();
     if line.len() < text.len() {
@@ -303,12 +303,12 @@ fn time(unix_ms: u64) -> String {
     time.map_or_else(|| unix_ms.to_string(), |time| time.to_string())
 }
 
-/// How long ago it was.
+/// Formats the time between `then_ms` and `now_ms`.
 pub(super) fn age(now_ms: u64, then_ms: u64) -> String {
     short(Duration::from_millis(now_ms.saturating_sub(then_ms)))
 }
 
-/// A length of time in its largest unit.
+/// Formats a duration in a single unit, such as `3m`.
 pub(super) fn short(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {

@@ -6,7 +6,7 @@ use meshwork_protocol::id::Owner;
 use meshwork_protocol::store::{LeaseRow, NewJob};
 use serde_json::value::RawValue;
 
-/// Makes jobs for a store.
+/// Builds the jobs to insert from flags and input lines.
 pub(super) struct Maker {
     /// The job that the flags describe, which supplies the defaults of each line.
     flags: JobJson,
@@ -18,7 +18,7 @@ impl Maker {
         Self { flags, placer: Placer::new(leases) }
     }
 
-    /// The job of a command line.
+    /// Builds the job that the command line describes.
     pub(super) fn of_flags(&self, arguments: &str) -> Result<NewJob, String> {
         let arguments: Box<RawValue> = serde_json::from_str(arguments).map_err(|e| {
             format!("ARGUMENTS: not JSON: {e}; a JSON string needs its own quotes, as in '\"a\"'")
@@ -26,14 +26,14 @@ impl Maker {
         self.make(JobJson { arguments: Some(arguments), ..self.flags.clone() })
     }
 
-    /// The job of a line.
+    /// Builds a job from a line of JSON, with the flags as defaults.
     pub(super) fn of_line(&self, line: &[u8]) -> Result<NewJob, String> {
         let mut job = JobJson::parse(line).map_err(|e| e.to_string())?;
         if let Some(json) = job.arguments.as_mut().filter(|json| json.get().contains('\n')) {
             *json = compact(json);
         }
         job.handler = job.handler.or_else(|| self.flags.handler.clone());
-        // The vendor data of the flags' trace does not belong to the line's own trace.
+        // A line with its own `traceparent` must not inherit the `tracestate` of the flags.
         let own_state = job.options.traceparent.is_some().then(|| job.options.tracestate.clone());
         job.options = job.options.or(&self.flags.options);
         job.options.tracestate = own_state.unwrap_or(job.options.tracestate);

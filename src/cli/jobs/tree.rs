@@ -1,4 +1,4 @@
-//! Prints the trace of a flow as a tree, with the traces of its children in their places.
+//! Prints the trace of a flow as a tree, with the traces of its children nested in it.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use super::show::{clean, error_line, in_a_line, short, to_json};
 
-/// The most children and groups that are expanded, because each costs several requests.
+/// The maximum number of children and groups to expand. Each costs several requests.
 const EXPANDED_MAX: usize = 25;
-/// The children that are listed of one step.
+/// The maximum number of children listed per step.
 const SIBLINGS_MAX: usize = 5;
 
 struct Tree<'a> {
@@ -25,7 +25,7 @@ struct Tree<'a> {
     text: String,
 }
 
-/// Returns the tree of a flow, or an empty text for another job.
+/// Renders a flow's trace as a tree. Returns an empty string if the trace is empty.
 pub(super) async fn read(admin: Admin<'_>, job: &JobSummary, trace: &Trace) -> StoreResult<String> {
     if trace.bars.is_empty() {
         return Ok(String::new());

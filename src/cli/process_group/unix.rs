@@ -15,15 +15,15 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
-/// Leads the group, and kills it when its stdin ends.
+/// The script of the group's leader, which kills the group when its stdin is closed.
 const KEEPER: &str = "trap '' TERM INT HUP; echo; read _; kill -KILL 0";
 /// Makes Linux kill a command rather than the node when memory runs out, and does nothing elsewhere. The
 /// shell does this itself, so that no child of it can start earlier.
 const EXPENDABLE: &str = "{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null;";
 
-/// The first pause between two checks of whether a group is empty. It doubles.
+/// The initial delay between checks of whether a group is empty. It doubles after each check.
 const CHECK_PAUSE: Duration = Duration::from_millis(10);
-/// The longest such pause. Each check lists all processes.
+/// The maximum delay between checks. Each check lists all processes.
 const CHECK_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Whether the shell runs every line of a script.
@@ -45,7 +45,7 @@ pub(crate) fn detach(command: &mut Command) -> &mut Command {
 pub(crate) struct Group {
     id: Pid,
     child: Child,
-    /// It is never awaited, so that no other process can get the group's id.
+    /// The group's leader. It is never awaited, so that no other process can reuse the group's id.
     _keeper: Child,
 }
 
@@ -71,7 +71,8 @@ impl Group {
         self.child.wait().await
     }
 
-    /// Waits until the command's descendants have exited too, for which the kernel has no event.
+    /// Waits until the command's descendants have exited too. This polls, because the kernel has no
+    /// such event.
     pub(crate) async fn wait_for_all(&mut self) {
         let leader = self.id.as_raw_nonzero().get().to_string();
         let mut checks = 0_u32;
@@ -89,7 +90,7 @@ impl Group {
         }
     }
 
-    /// Asks all processes to exit.
+    /// Sends SIGTERM to all processes of the group.
     pub(crate) fn terminate(&mut self) {
         self.signal(Signal::TERM);
     }
@@ -123,8 +124,11 @@ async fn has_only_leader(leader: &str) -> bool {
     pgrep.wait_with_output().await.is_ok_and(|it| it.stdout.trim_ascii() == leader.as_bytes())
 }
 
-/// macOS sets close-on-exec only after it has created a pipe. A command that another thread started in
-/// between would inherit the pipe and keep it open. Debug builds lock everywhere, so that tests run this.
+/// Spawns a command, under a global lock on macOS.
+///
+/// macOS sets close-on-exec only after it has created a pipe. A command that another thread started
+/// in between would inherit the pipe and keep it open. Debug builds take the lock on all platforms,
+/// so that tests cover it.
 fn spawn(command: &mut Command) -> io::Result<Child> {
     static SPAWNING: Mutex<()> = Mutex::new(());
     let _alone = cfg!(any(target_vendor = "apple", debug_assertions)).then(|| SPAWNING.lock());

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 
-/// Most members of a simulated mesh.
+/// The maximum number of members in a simulated mesh.
 pub(crate) const NODES_MAX: i64 = 5_000;
 
 #[derive(Args, Clone, Debug)]
@@ -90,7 +90,7 @@ pub(crate) struct SimArgs {
     pub(crate) svg: Option<PathBuf>,
 }
 
-/// A share of 1, up to this one in percent.
+/// Parses a fraction from 0 to `PERCENT_MAX` / 100.
 fn share<const PERCENT_MAX: u32>(text: &str) -> Result<f64, String> {
     let max = f64::from(PERCENT_MAX) / 100.0;
     let share = text.parse::<f64>().ok().filter(|share| (0.0..=max).contains(share));

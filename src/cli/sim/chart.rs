@@ -28,7 +28,7 @@ pub(crate) fn draw(runs: &[Run], period: Duration) -> String {
     image("Spread of membership and crash information", &[joining, crash])
 }
 
-/// By the time in periods, a percentage.
+/// Plots percentages against time in protocol periods.
 fn panel(colour: &str, title: &str, curves: impl Iterator<Item = Curve>) -> String {
     let curves: Vec<Curve> = curves.collect();
     let last = curves.iter().flatten().map(|(time, _)| *time).fold(1.0, f64::max);

@@ -20,7 +20,7 @@ use self::report::{Report, Run};
 use crate::cli::output;
 use crate::cli::text::print;
 
-/// Runs the simulations, and prints what came of them.
+/// Runs the simulations and prints the results.
 pub(crate) fn run(args: &SimArgs) -> ExitCode {
     match forecast(args) {
         Ok(()) => ExitCode::SUCCESS,
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &SimArgs) -> ExitCode {
 }
 
 fn forecast(args: &SimArgs) -> Result<(), String> {
-    // It may be minutes until there is something to draw.
+    // Create the file first to fail early, because the simulation may take minutes.
     let failed = |path: &Path, e: &io::Error| format!("{}: {e}", path.display());
     let svg = match &args.svg {
         Some(path) => Some((File::create(path).map_err(|e| failed(path, &e))?, path)),
@@ -82,7 +82,7 @@ fn forecast(args: &SimArgs) -> Result<(), String> {
     print(text.as_bytes()).map(drop)
 }
 
-/// A bar on stderr, for a person who waits.
+/// Returns a progress bar, which is hidden unless stderr is a terminal.
 fn bar(runs: u64) -> ProgressBar {
     if !io::stderr().is_terminal() {
         return ProgressBar::hidden();

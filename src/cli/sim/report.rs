@@ -15,7 +15,8 @@ pub(crate) struct Run {
     pub(crate) wall: Duration,
 }
 
-/// One figure of each run in which it was measured, in order. Infinite where what it measures never happened.
+/// The sorted values of one metric, one per run that measured it. A value is infinite if the
+/// measured event never happened.
 #[derive(Debug)]
 struct Figure(Vec<f64>);
 
@@ -26,7 +27,7 @@ impl Figure {
         Self(values)
     }
 
-    /// The middle one, or the mean of the two in the middle.
+    /// Returns the median, or `None` if there are no values.
     fn median(&self) -> Option<f64> {
         let n = self.0.len();
         let (low, high) = (self.0.get(n.saturating_sub(1) / 2)?, self.0.get(n / 2)?);
@@ -43,7 +44,7 @@ impl Figure {
         self.median().map_or_else(|| "-".into(), |median| told(median, decimals))
     }
 
-    /// The least and the most of any run.
+    /// Formats the minimum and maximum over all runs.
     fn spread(&self, decimals: usize) -> String {
         match self.0[..] {
             [low, .., high] => format!("{} to {}", told(low, decimals), told(high, decimals)),
@@ -56,13 +57,13 @@ fn told(value: f64, decimals: usize) -> String {
     if value.is_finite() { format!("{value:.decimals$}") } else { "never".into() }
 }
 
-/// What `meshwork sim` tells. Times are in periods.
+/// The results of `meshwork sim`. Times are in protocol periods.
 #[derive(Debug)]
 pub(crate) struct Report {
     period: Duration,
     full_membership: Figure,
     detect_mean: Figure,
-    /// The median, and what 99 of 100 are below.
+    /// The median and 99th percentile of the time to first suspect a crash.
     detect: [Figure; 2],
     disseminate: [Figure; 2],
     false_positives: Figure,
@@ -78,7 +79,7 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn new(runs: &[Run], period: Duration) -> Self {
         let periods = |time: Duration| time.as_secs_f64() / period.as_secs_f64();
-        // Where not all have met, nothing else was measured.
+        // A run that never reached full membership measured nothing else.
         let met = || runs.iter().filter(|run| run.forecast.full_membership.is_some());
         let of = |figure: &dyn Fn(&Forecast) -> Option<f64>| {
             Figure::of(met(), |run| figure(&run.forecast))
@@ -86,7 +87,7 @@ impl Report {
         let crashed = |figure: &dyn Fn(&Forecast) -> Option<f64>| {
             Figure::of(met().filter(|run| run.forecast.crashes > 0), |run| figure(&run.forecast))
         };
-        // Those crashes that are never known are the last ones.
+        // Undetected crashes rank last in the percentiles.
         let at = |times: &[Duration], crashes: usize, share: f64| {
             let nth = (crashes.saturating_sub(1) as f64 * share).round() as usize;
             times.get(nth).copied().map(periods)
@@ -115,7 +116,7 @@ impl Report {
         }
     }
 
-    /// One object, on one line.
+    /// Formats the report as one line of JSON.
     pub(crate) fn to_json(&self, args: &SimArgs) -> String {
         let [detect_p50, detect_p99] = &self.detect;
         let [disseminate_p50, disseminate_p99] = &self.disseminate;
@@ -142,7 +143,7 @@ impl Report {
         .to_string()
     }
 
-    /// A table for people.
+    /// Formats the report as tables.
     pub(crate) fn to_text(&self, args: &SimArgs) -> String {
         let runs = if args.runs == 1 { "one run".into() } else { format!("{} runs", args.runs) };
         let mut text = format!(
@@ -188,7 +189,7 @@ impl Report {
     }
 }
 
-/// The most memory that this process has had, where the system says it.
+/// Returns the peak resident memory of this process, if the system reports it.
 fn peak_mb() -> Option<f64> {
     let status = meshwork_actors::platform::procfs::read("self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;

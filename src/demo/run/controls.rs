@@ -14,7 +14,7 @@ use crate::demo::plan;
 use crate::demo::report::{counted, grouped};
 
 impl Run {
-    /// The person may have gone before the answer.
+    /// Applies an action from the web page. The reply is dropped if the client has disconnected.
     pub(super) async fn pressed(&mut self, pressed: Pressed) -> Result<(), Stop> {
         match pressed {
             Pressed::Control { action, of, answer } => {
@@ -29,8 +29,8 @@ impl Run {
         Ok(())
     }
 
-    /// Returns whether a pause or a limit holds jobs back, and prints that if so. They may belong to the
-    /// database of `--db`, so the demo does not remove them.
+    /// Returns whether a paused queue or a limit holds jobs back, and prints a note if so. The demo
+    /// does not lift them, because they may belong to the user's `--db` database.
     pub(super) async fn report_hold(&mut self) -> Result<bool, Stop> {
         let admin = Admin::new(&self.parts.store, None);
         let read = async { tokio::try_join!(admin.queues(), admin.limits(None)) };
@@ -66,7 +66,8 @@ impl Run {
         }
     }
 
-    /// Tells each node that runs where the others are, and how the switches stand; `seed` says whom it joins.
+    /// Sends each running node its peers' addresses and the stealing and latency switches. `seed`
+    /// chooses the node through which it joins.
     pub(super) fn arrange(&mut self, seed: impl Fn(usize) -> Option<usize>) {
         let peer = |(node, name): (&Node, &String)| {
             node.addresses.map(|(gossip, steal)| Peer { region: name.clone(), gossip, steal })
@@ -105,7 +106,7 @@ impl Run {
             ));
         }
         let seqs = self.parts.ledger.add((0..jobs).map(|_| JobId::new()), now_us());
-        // Before those that wait for their turn.
+        // Put the burst ahead of the batches that are still waiting.
         plan::at_once(seqs)
             .into_iter()
             .rev()
@@ -123,7 +124,8 @@ impl Run {
         Ok(())
     }
 
-    /// What the node had not accepted for certain goes to the next. The jobs' ids make sure that none is there twice.
+    /// Kills a node, and sends its unsent and unacknowledged batches to the next node. Job ids
+    /// prevent duplicates.
     fn kill(&mut self, node: usize) -> Result<String, String> {
         self.expect(node, Life::Up)?;
         let mut others = (node + 1..self.nodes.len()).chain(0..node);
@@ -163,7 +165,8 @@ impl Run {
     }
 
     async fn cancel(&mut self, jobs: Vec<JobId>) -> StoreResult<Vec<JobId>> {
-        // No node tells of the end of a job that it has not begun.
+        // No node reports the cancellation of a job that it has not started, so enable database
+        // lookups.
         self.untold.get_or_insert(self.observer);
         Admin::new(&self.parts.store, None).apply(BulkAction::Cancel, jobs).await
     }

@@ -22,7 +22,7 @@ const READ_EVERY: Duration = Duration::from_millis(200);
 const NODES_READ: usize = 16;
 
 impl Run {
-    /// A node has one such question at a time.
+    /// Requests the nodes' figures, with at most one such request in flight per node.
     pub(super) fn ask_readings(&mut self) {
         if self.parts.page.is_none() || self.read.elapsed() < READ_EVERY {
             return;
@@ -49,7 +49,8 @@ impl Run {
         let node = |(name, life): (&&str, &Life)| {
             ((*name).to_owned(), json!({ "life": life.name(), "region": regions::region_of(name) }))
         };
-        // The last counts of a killed node are gone with it, and would look like lost jobs.
+        // Take the totals from the ledger. A killed node's last counts are missing, which would
+        // look like lost jobs.
         let ledger = &self.parts.ledger;
         let mut seen = page.seen();
         seen.readings.retain(|name, _| lives.get(name.as_str()) == Some(&Life::Up));

@@ -15,7 +15,7 @@ use crate::node::config::keys::{self, Exposure};
 use crate::node::config::settings::Setting;
 use crate::node::config::{Config, ConfigError, address, check_seed, queues, tags_of};
 
-/// The parts of a configuration that were text.
+/// The parsed forms of a configuration's text values.
 #[derive(Debug)]
 pub(crate) struct Checked {
     pub(crate) id: NodeId,

@@ -7,7 +7,7 @@ use meshwork_actors::platform::procfs;
 /// The length of the random part, in base-36 digits. Departed nodes stay in the store, so it has to
 /// be unique over all of them.
 const RANDOM_DIGITS: usize = 8;
-/// The most bytes that are taken from the host name.
+/// The maximum number of bytes taken from the host name.
 const HOST_BYTES_MAX: usize = 40;
 
 /// Returns the host's name with a random suffix, such as `web-1-k3x9a0qz`.

@@ -42,11 +42,12 @@ pub fn read_key_file(path: impl AsRef<Path>) -> Result<Keyring, ConfigError> {
     Keyring::new(keys).map_err(|error| wrong(error.to_string()))
 }
 
-/// The text of a file that may hold secrets, and the metadata of that same file.
+/// Reads a file that may hold secrets. The returned metadata comes from the same open file.
 pub(crate) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
-    // Room for all of it: a text that grows leaves copies behind.
+    // Allocate the full size at once, because reallocation would leave copies of the secret in
+    // memory.
     let room = metadata.len().min(SETTINGS_FILE_BYTES_MAX) as usize + 64;
     let mut text = Zeroizing::new(String::with_capacity(room));
     if file.take(SETTINGS_FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64
@@ -57,9 +58,10 @@ pub(crate) fn read_text(path: &Path) -> io::Result<(Zeroizing<String>, Metadata)
     Ok((text, metadata))
 }
 
-/// The text of a file that only its owner can read; or what is wrong, with `advice` where there is none.
+/// Reads a secret file and checks its permissions. If the file does not exist, the error includes
+/// `advice`.
 pub(crate) fn read_secret(path: &Path, advice: &str) -> Result<Zeroizing<String>, String> {
-    // To open a named pipe would wait for a writer.
+    // Opening a named pipe would block until it has a writer.
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return Err("the path is not a regular file".into());
     }
@@ -70,10 +72,10 @@ pub(crate) fn read_secret(path: &Path, advice: &str) -> Result<Zeroizing<String>
     check_private(&metadata).map(|()| text)
 }
 
-/// Whether a file may hold keys; if not, what to do.
+/// Checks that a file's permissions are strict enough for keys. The error names the remedy.
 pub(crate) fn check_private(metadata: &Metadata) -> Result<(), String> {
     let Some(mode) = files::mode(metadata) else { return Ok(()) };
-    // So systemd and Kubernetes provide secrets.
+    // systemd and Kubernetes provide secrets as root-owned files that the group can read.
     let is_provided = files::is_provided_by_root(metadata);
     if mode & if is_provided { 0o037 } else { 0o077 } == 0 {
         return Ok(());
@@ -84,13 +86,14 @@ pub(crate) fn check_private(metadata: &Metadata) -> Result<(), String> {
     ))
 }
 
-/// Refuses a key that was given in the place of something which errors and logs show.
+/// Rejects a key that was mistakenly given as the value of `what`, which errors and logs would
+/// print.
 pub(crate) fn refuse_key_in(what: &'static str, text: &str) -> Result<(), ConfigError> {
     let is_key = text.split([',', ' ', '\n']).any(|part| part.parse::<Key>().is_ok());
     if is_key { Err(ConfigError::MisplacedKey { what }) } else { Ok(()) }
 }
 
-/// Reads the keys.
+/// Builds the keyring from `key_file` or `keys`.
 pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
     let keyring = match (&config.key_file, &config.keys) {
         (Some(_), Some(_)) => {
@@ -110,7 +113,7 @@ pub(crate) fn keyring(config: &Config) -> Result<Keyring, ConfigError> {
     Ok(keyring.with_encryption(config.encryption.unwrap_or_default()))
 }
 
-/// Whether other machines can reach a node, and whether they may without a key.
+/// Whether other machines can reach a node, and whether that is allowed without a key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exposure {
     /// The first setting whose address is not loopback.
@@ -123,12 +126,13 @@ impl Exposure {
         Self { reachable: binds.into_iter().find(|(_, addr)| !addr.ip().is_loopback()), insecure }
     }
 
-    /// Where other machines could join without a key, given this keyring.
+    /// Returns the setting and address through which other machines could join without a key, if
+    /// any.
     pub(crate) fn open_at(&self, keyring: &Keyring) -> Option<(&'static str, SocketAddr)> {
         self.reachable.filter(|_| keyring.accepts(None))
     }
 
-    /// Whether the node may run with this keyring.
+    /// Checks that the node may run with this keyring.
     pub(crate) fn check(&self, keyring: &Keyring) -> Result<(), ConfigError> {
         match self.open_at(keyring) {
             Some((what, addr)) if !self.insecure => Err(ConfigError::NotLoopback { what, addr }),
@@ -136,7 +140,7 @@ impl Exposure {
         }
     }
 
-    /// Logs what the node runs with from now on.
+    /// Logs the keyring in use, or a warning if the node is insecure.
     pub(crate) fn log(&self, keyring: &Keyring) {
         if let Some((_, addr)) = self.open_at(keyring) {
             let keys = keyring;

@@ -35,7 +35,7 @@ use meshwork_protocol::wire::version::WireVersion;
 
 use crate::node::config::store::{Store, StoreSettings};
 
-/// Everything that can be set, with its defaults.
+/// All settings of a node.
 #[derive(Clone)]
 pub(crate) struct Config {
     pub(crate) id: String,
@@ -52,10 +52,10 @@ pub(crate) struct Config {
     pub(crate) seeds: Vec<String>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) store: Store,
-    /// They take the place of what the store's own options say.
+    /// Settings that override the options in `store`.
     pub(crate) of_store: StoreSettings,
     pub(crate) store_wait: Duration,
-    /// That of a store in memory.
+    /// The clock of an in-memory store.
     pub(crate) memory_clock: StoreClock,
     pub(crate) slots: usize,
     /// Empty if the node serves every queue.
@@ -75,12 +75,12 @@ pub(crate) struct Config {
     pub(crate) stall_limit: Duration,
     pub(crate) cancel_grace: Duration,
     pub(crate) drain_limit: Duration,
-    /// The periods that were given, by the name of their state.
+    /// The explicitly set retention periods, by state name.
     pub(crate) retention: Declared,
     pub(crate) retention_rules: Vec<RetentionRule>,
     pub(crate) of_passes: PassSettings,
     pub(crate) swim: SwimConfig,
-    /// By name, checked with the rest.
+    /// Options by tenant name. The names are validated with the other settings.
     pub(crate) tenants: Vec<(String, TenantOptions)>,
     pub(crate) other_tenants: TenantOptions,
     pub(crate) blocking_threads: usize,
@@ -89,7 +89,7 @@ pub(crate) struct Config {
     pub(crate) schedules: Vec<schedules::ScheduleSetting>,
 }
 
-/// What the node's passes have that is a setting of the node too.
+/// The options of passes that are also node settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PassSettings {
     pub(crate) no_worker_after: Duration,
@@ -157,8 +157,9 @@ impl Config {
         self.id.clone_from(self.generated_id.insert(id::generate()));
     }
 
-    /// Where one setting bounds another, and only one of the two was changed, the bounded one follows: no setting
-    /// fails for the default of another. Two that were both changed are left to [`check::check`].
+    /// Adjusts settings that are bounded by other settings, so that a changed value never conflicts
+    /// with a default. If both settings of a pair were changed, [`check::check`] reports any
+    /// conflict.
     pub(crate) fn reconcile(&mut self) {
         let (default, given) = (Self::new(""), self.swim.clone());
         if self.buffer == default.buffer || self.steal_threshold == default.steal_threshold {
@@ -282,7 +283,8 @@ pub enum ConfigError {
     Other(String),
 }
 
-/// What an error shows of a text that was refused: nothing where it may be a key, or a database's URL with its password.
+/// Returns a rejected value for use in an error message, or `***` if it may be a key or a database
+/// URL with a password.
 pub(crate) fn shown(text: &str) -> String {
     let has_password = text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
         || text.to_lowercase().contains("password") && text.contains('=');
@@ -298,12 +300,13 @@ pub(crate) fn address(what: &'static str, text: &str) -> Result<SocketAddr, Conf
         .map_err(|_| ConfigError::Address { what, text: shown(text) })
 }
 
-/// The tags of these keys and values.
+/// Validates key-value pairs and converts them to tags.
 pub(crate) fn tags_of(tags: &[(String, String)]) -> Result<Tags, ConfigError> {
     Ok(Tags::new(tags.iter().cloned())?)
 }
 
-/// A seed is an address or a host with a port. Names are resolved when they are dialled.
+/// Checks that a seed is an IP address or host name with a port. Names are resolved later, when the
+/// node connects.
 pub(crate) fn check_seed(text: &str) -> Result<(), ConfigError> {
     if text.parse::<SocketAddr>().is_ok_and(|addr| addr.port() != 0) {
         return Ok(());

@@ -8,7 +8,7 @@ use meshwork_protocol::store::{QueueSet, unless_default};
 
 use crate::node::config::{Config, ConfigError, shown};
 
-/// The greatest cap, which is the greatest number of slots.
+/// The maximum cap of a queue, which equals a node's maximum number of slots.
 const CAP_MAX: usize = 1 << 16;
 
 /// Returns the queues that the node serves, or none if it serves all.
@@ -17,7 +17,7 @@ pub(super) fn served(names: &[String]) -> Result<QueueSet, ConfigError> {
     names.iter().map(|name| queue("queues", name)).collect()
 }
 
-/// Returns the cap of each queue. The last cap of a queue counts.
+/// Returns the cap of each queue. If a queue is listed twice, the last cap wins.
 pub(super) fn caps(
     caps: &[(String, usize)],
 ) -> Result<BTreeMap<Option<QueueName>, u32>, ConfigError> {

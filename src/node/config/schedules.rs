@@ -84,7 +84,7 @@ fn read_one(name: &str, start: usize, table: &DeTable<'_>) -> Result<ScheduleSet
     job.retain(|key, _| !TIMETABLE.contains(&key.as_str()));
     let parse = |job: Map<String, Value>| Template::parse(&Value::from(job).to_string());
     let job = parse(job.clone()).map_err(|reason| {
-        // The error gets the line of the option that causes it alone, if there is one.
+        // If a single option reproduces the error, report that option's line.
         let is_cause = |(key, value): &(String, Value)| {
             let alone = [("handler".to_owned(), "any".into()), (key.clone(), value.clone())];
             parse(Map::from_iter(alone)).is_err_and(|other| other == reason)

@@ -47,12 +47,12 @@ pub struct Setting {
     key: &'static str,
     alias: Option<&'static str>,
     field: Field,
-    /// Where the default is no value of its own, what it is.
+    /// A description of the default, if it is not a fixed value.
     default: Option<&'static str>,
     about: &'static str,
 }
 
-/// Where a setting is kept, and what it may be.
+/// A setting's type, its accessor into `Config`, and its allowed range.
 #[derive(Debug)]
 enum Field {
     Name(fn(&mut Config) -> &mut String),
@@ -66,7 +66,7 @@ enum Field {
     Tags(fn(&mut Config) -> &mut Vec<(String, String)>),
     Queues(fn(&mut Config) -> &mut Vec<String>),
     QueueSlots(fn(&mut Config) -> &mut Vec<(String, usize)>),
-    /// The period of the state with this name.
+    /// The retention period of the job state with this name.
     Retention(&'static str),
     RetentionRules,
     Store(fn(&mut Config) -> &mut Store),
@@ -129,7 +129,8 @@ impl Setting {
 
     /// Returns the default as a TOML value, or a description if the default is not a fixed value.
     pub fn default(&self) -> String {
-        // Counting the CPUs reads several files. The defaults that depend on it have a description.
+        // Avoid counting the CPUs, which reads several files. Defaults that depend on that count
+        // are described in words instead.
         let value = || self.show(&mut Config::with_processors("", 1)).unwrap_or_default();
         self.default.map_or_else(value, Into::into)
     }
@@ -198,7 +199,7 @@ impl Setting {
         self.field.show(config)
     }
 
-    /// Whether it is in its range. What is text is checked where it is used.
+    /// Checks that the value is in range. Text values are validated where they are used.
     pub(super) fn check(&self, config: &mut Config) -> Result<(), ConfigError> {
         match &self.field {
             Field::Count(at, range) => self.within(*at(config), range),
@@ -226,7 +227,7 @@ impl Setting {
 /// Parsing. A file, an environment variable and a flag all give the value as text.
 #[cfg(feature = "settings")]
 impl Setting {
-    /// Takes the value that a text stands for. Of an error, the configuration may have the wrong value.
+    /// Parses `text` and stores the value. After an error, `config` may hold the invalid value.
     pub(super) fn read(&self, config: &mut Config, text: &str) -> Result<(), ConfigError> {
         let is_set = text != NONE;
         if !self.is_secret() {
@@ -407,7 +408,8 @@ const A_TIME: &str = "a length of time, such as 500ms, 30s, 5m, 2h or 7d";
 fn duration(text: &str) -> Option<Duration> {
     let span: Span = text.parse().ok()?;
     let time = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    // Past 292 years, what is printed in one unit may not read back.
+    // Reject durations over 292 years, which may not parse again after being printed in a single
+    // unit.
     i64::try_from(time.as_nanos()).ok()?;
     Duration::try_from(time).ok()
 }
@@ -470,14 +472,14 @@ impl Field {
     }
 }
 
-/// A text of TOML. One of JSON is the same but for DEL, which TOML has escaped.
+/// Quotes a TOML string. The syntax is that of JSON, except that TOML also escapes DEL.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007F")
 }
 
-/// What has a range.
+/// A type of setting that has a range.
 trait Amount: Copy + PartialOrd {
-    /// The end of a range that has none.
+    /// The upper bound that marks a range as unbounded.
     const ENDLESS: Self;
 
     fn text(&self) -> String;
@@ -502,7 +504,7 @@ impl Amount for u32 {
 impl Amount for Duration {
     const ENDLESS: Self = Self::MAX;
 
-    /// In the greatest unit that leaves no fraction: it reads back as the same time.
+    /// Formats the duration in the largest unit that divides it, so that it parses back exactly.
     fn text(&self) -> String {
         let units = [
             (86_400_000_000_000, "d"),
@@ -534,7 +536,8 @@ const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// In the order in which users need them. Keys with a dot come last, because TOML puts tables last.
+/// All settings, in the order in which users need them. Keys with a dot come last, because TOML
+/// puts tables last.
 static SETTINGS: &[Setting] = &[
     Setting::new(
         "id",
@@ -939,7 +942,7 @@ mod tests {
             assert!(set(key, "forever").is_none(), "{key}");
             assert!(set(key, "always").unwrap().to_string().contains("`forever`"), "{key}");
         }
-        // Different ages for one rule would be refused.
+        // Conflicting ages for one rule are rejected, so this shows that `forever` equals `none`.
         assert!(set("retention.rules", "dead:queue:a=none,dead:queue:a=forever").is_none());
     }
 

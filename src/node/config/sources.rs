@@ -20,11 +20,11 @@ use crate::node::config::settings::{NONE, Setting};
 use crate::node::config::{Config, ConfigError, shown};
 
 const PREFIX: &str = "MESHWORK_";
-/// Names the file of `meshwork node`.
+/// The environment variable that names the settings file of `meshwork node`.
 const FILE_VARIABLE: &str = "MESHWORK_CONFIG";
-/// Tables of one tenant, by its name: `tenant.NAME`.
+/// The prefix of the per-tenant tables, `tenant.NAME`.
 const TENANT: &str = "tenant";
-/// Where the options of all other tenants are.
+/// The table of default options for all other tenants.
 const TENANTS: &str = "tenants";
 /// The tables of schedules, by name: `schedule.NAME`.
 const SCHEDULE: &str = "schedule";
@@ -43,7 +43,8 @@ type TakeRun<'a> = &'a mut dyn FnMut(&str, &str) -> Result<(), String>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}{reason}")]
 pub struct SettingError {
-    /// With a colon; empty where the caller knows it.
+    /// The setting's source, followed by a colon. Empty if the caller supplied the setting
+    /// directly.
     place: String,
     reason: String,
 }
@@ -54,10 +55,10 @@ impl SettingError {
     }
 }
 
-/// A value of a file.
+/// One key and value of a settings file.
 struct Entry {
     key: String,
-    /// `None` for a list, or a table, in the place of one value.
+    /// `None` if the file has a list or table where a single value is expected.
     text: Option<Zeroizing<String>>,
     at: Range<usize>,
 }
@@ -132,7 +133,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
             text.push_str(&format!("\n[{of}]\n"));
             table = of;
         }
-        // Every node that read the file would get the same id.
+        // Omit a generated id, which every node that read the file would otherwise share.
         let is_generated = key == "id" && config.generated_id.as_ref() == Some(&config.id);
         match setting.show(&mut config).filter(|_| !is_generated) {
             Some(value) => text.push_str(&format!("{key} = {value}\n")),
@@ -158,7 +159,7 @@ pub(crate) fn to_toml(config: &Config) -> Result<String, ConfigError> {
     Ok(text)
 }
 
-/// What can be set of a tenant, by the last part of its key.
+/// Returns the per-tenant settings, each with the last part of its key.
 fn of_tenants() -> impl Iterator<Item = (&'static str, &'static Setting)> {
     Setting::all().iter().filter_map(|setting| {
         let (table, key) = setting.key().split_once('.')?;
@@ -166,7 +167,7 @@ fn of_tenants() -> impl Iterator<Item = (&'static str, &'static Setting)> {
     })
 }
 
-/// Takes a setting by its key, or says what is wrong.
+/// Applies the setting `key`, or returns an error message.
 fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
     let own = key.split_once('.').filter(|(table, _)| *table == TENANT);
     let Some((name, option)) = own.and_then(|(_, rest)| rest.rsplit_once('.')) else {
@@ -183,7 +184,8 @@ fn set(config: &mut Config, key: &str, text: &str) -> Result<(), String> {
         config.tenants.push((name.to_owned(), TenantOptions::default()));
         config.tenants.len() - 1
     });
-    // A tenant's own options are read as those of all others are, in their place.
+    // The setting's accessor points to `other_tenants`, so swap this tenant's options in while
+    // parsing.
     let others = std::mem::replace(&mut config.other_tenants, config.tenants[at].1);
     let read = setting.read(config, text);
     config.tenants[at].1 = std::mem::replace(&mut config.other_tenants, others);
@@ -211,12 +213,13 @@ fn unknown(key: &str) -> String {
     }
 }
 
-/// The setting that people call so.
+/// Returns the setting that has this alias.
 fn called(alias: &str) -> Option<&'static Setting> {
     Setting::all().iter().find(|setting| setting.alias() == Some(alias))
 }
 
-/// Which of `names` was meant: one that differs in a letter of three, or the same in another table.
+/// Suggests the closest of `names`: one that differs in at most a third of its letters, or the same
+/// key in another table.
 fn nearest(given: &str, names: impl Iterator<Item = String>) -> Option<String> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
     let distance = |name: &String| {
@@ -231,7 +234,7 @@ fn nearest(given: &str, names: impl Iterator<Item = String>) -> Option<String> {
     near.min().map(|(_, name)| name)
 }
 
-/// Takes what a file has, line by line; of an error says where it is.
+/// Applies a file's settings in line order. An error includes its byte offset.
 fn read_file(
     config: &mut Config,
     text: &str,
@@ -240,7 +243,7 @@ fn read_file(
 ) -> Result<(), (usize, String)> {
     let mut table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        // The whole error shows the line, which may have a password.
+        // Use only the message. The full error quotes the line, which may contain a password.
         (at, error.message().to_owned())
     })?;
     if let Some(schedules) = table.get_mut().remove(SCHEDULE) {
@@ -325,7 +328,7 @@ fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
                 let is_list = Setting::all().iter().any(|it| it.key() == key && it.is_list());
                 let parts =
                     parts.iter().map(scalar).collect::<Option<Vec<_>>>().map(Zeroizing::new);
-                // A comma would make two parts of one.
+                // The items are joined with commas, so a comma within an item would split it.
                 let is_whole = |parts: &Vec<String>| !parts.iter().any(|part| part.contains(','));
                 parts.filter(|parts| is_list && is_whole(parts)).map(|parts| parts.join(","))
             }
@@ -335,13 +338,13 @@ fn collect(table: &DeTable<'_>, of: &str, entries: &mut Vec<Entry>) {
     }
 }
 
-/// Whether a file has a table of this name.
+/// Returns `true` if `name` is a known table of the settings file.
 fn is_table(name: &str) -> bool {
     let mut settings = Setting::all().iter().filter_map(|setting| setting.key().split_once('.'));
     name == TENANT || settings.any(|(table, _)| table == name)
 }
 
-/// A single value, as a variable would have it.
+/// Converts a TOML scalar to the text that an environment variable would hold.
 fn scalar(value: &Spanned<DeValue<'_>>) -> Option<String> {
     Some(match value.get_ref() {
         DeValue::String(text) => text.to_string(),
@@ -359,7 +362,7 @@ mod tests {
     use super::*;
     use crate::{Mesh, MeshBuilder};
 
-    /// A node that has every setting with a range at one end of it.
+    /// Returns a builder with every ranged setting at the bound that `end` picks.
     fn at_the(end: fn(&str) -> &str) -> MeshBuilder {
         let ranges = Setting::all().iter().map(|setting| (setting.key(), setting.range()));
         ranges.fold(Mesh::builder("a"), |builder, (key, range)| {
@@ -375,7 +378,7 @@ mod tests {
     fn the_ends_of_all_ranges_can_be_used() {
         let least = at_the(|range| range.split(' ').next().expect("a word"));
         assert!(least.to_toml().expect("it can start").contains("\nlease_term = \"100ms\"\n"));
-        // Where there is no most, the least again.
+        // Use the minimum if the range has no maximum.
         let most = at_the(|range| match range.split_once(" to ") {
             Some((_, most)) => most,
             None => range.split(' ').next().expect("a word"),

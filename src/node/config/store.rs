@@ -52,7 +52,7 @@ pub(crate) enum Kind {
     Shared(Box<StoreHandle>),
 }
 
-/// What the options of a store have that is a setting of its node too.
+/// The store options that are also node settings.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreSettings {
     #[cfg(feature = "sqlite")]
@@ -90,7 +90,7 @@ impl Default for StoreSettings {
 }
 
 impl StoreSettings {
-    /// Takes them from the options of a store.
+    /// Copies these settings from the options of `store`.
     pub(crate) fn take_from(&mut self, store: &Store) {
         match &store.0 {
             Kind::Memory(crash_rule) => self.crash_rule = *crash_rule,
@@ -109,7 +109,7 @@ impl StoreSettings {
         }
     }
 
-    /// Puts them into the options of a store.
+    /// Copies these settings into the options of `store`.
     pub(crate) fn put_into(&self, store: &mut Store) {
         match &mut store.0 {
             Kind::Memory(crash_rule) => *crash_rule = self.crash_rule,
@@ -201,7 +201,8 @@ impl Store {
         Self(Kind::Postgres(Box::new(options)))
     }
 
-    /// The text that names it, without a password; `None` where it was started elsewhere.
+    /// Returns the store's path or URL without a password, or `None` for a store that the
+    /// application started.
     pub(crate) fn text(&self) -> Option<String> {
         match &self.0 {
             Kind::Memory(_) => Some("memory".into()),
@@ -230,7 +231,7 @@ impl Store {
         }
     }
 
-    /// What handlers have their transactions of.
+    /// Returns the source of handlers' transactions, or `None` if the store is not PostgreSQL.
     #[cfg(feature = "postgres")]
     pub(crate) fn transactions(&self) -> Result<Option<Transactions>, StoreError> {
         let Kind::Postgres(options) = &self.0 else { return Ok(None) };
@@ -271,7 +272,8 @@ impl std::str::FromStr for Store {
             );
         }
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
-        // A file would be called by the password, and each error of it would show that.
+        // Do not treat a malformed connection string as a path. Its password would appear in the
+        // file name and in error messages.
         let is_no_file = text.split_once(':').is_some_and(|(kind, _)| kind.starts_with("postgres"))
             || text.split_once('@').is_some_and(|(user, _)| user.contains(':'))
             || text.to_lowercase().replace(char::is_whitespace, "").contains("password=");

@@ -61,7 +61,8 @@ where
     }
 }
 
-/// Takes what is available of a line: how many bytes were used, and whether its end was among them.
+/// Appends the bytes of `available` up to the next newline to `line`. Returns the number of bytes
+/// consumed, and whether the line is complete.
 fn take(available: &[u8], line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
     let end = available.iter().position(|&b| b == b'\n');
     let length = end.unwrap_or(available.len());

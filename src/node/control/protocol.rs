@@ -140,7 +140,7 @@ impl From<crate::Change> for Change {
             crate::Change::Left => Self::Left,
             crate::Change::Isolated => Self::Isolated,
             crate::Change::Reconnected => Self::Reconnected,
-            // A newer kind of change is none that this protocol knows.
+            // Kinds of change that this protocol does not know are reported as updates.
             _ => Self::Updated,
         }
     }
@@ -223,7 +223,7 @@ pub struct Status {
     /// The number of halted flows for each handler that has any.
     #[serde(default)]
     pub halted: BTreeMap<String, u64>,
-    /// What needs attention in the whole mesh, or `None` if that is not known yet.
+    /// The mesh-wide problems that need attention, or `None` if they are not known yet.
     #[serde(default)]
     pub attention: Option<Vec<Problem>>,
     /// The jobs that this node leaves to its peers, because they fail here.

@@ -25,15 +25,16 @@ use crate::node::control::protocol::{
     Response, Status,
 };
 
-/// Job events that wait for a watcher; those beyond are counted.
+/// The maximum number of job events buffered for a watcher. Further events are dropped and counted.
 const EVENTS_MAX: usize = 1 << 16;
-/// Job events in one line.
+/// The maximum number of job events in one line.
 const NEWS_MAX: usize = 128;
-/// How long events are collected before a watcher is told. Lines cost the watcher more than events.
+/// How long events are batched before they are sent. A line costs the watcher more than an event
+/// does.
 const NEWS_EVERY: Duration = Duration::from_millis(10);
-/// Time for the store to count its jobs.
+/// The timeout for the store to count its jobs.
 const COUNT_LIMIT: Duration = Duration::from_secs(2);
-/// Most jobs in one request.
+/// The maximum number of jobs in one request.
 const JOBS_MAX: usize = 10_000;
 
 /// The channel for responses to one client. It is bounded, so a client that stops reading applies
@@ -87,7 +88,7 @@ impl Service {
             },
             Request::Status => Response::Status { re, status: Box::new(self.status().await) },
             Request::Watch => {
-                // The answer comes first, then what there is to see.
+                // Send the response before the first event.
                 say(outlet, Response::Watching { re }).await;
                 self.watch(outlet);
                 return;
@@ -198,8 +199,8 @@ impl Service {
     }
 }
 
-/// What went wrong, and whether the same request may succeed later: also after a lost lease, for the
-/// node takes a new one.
+/// Returns the error's message, and whether the request can be retried. A lost lease is retryable,
+/// because the node acquires a new one.
 fn refusal(error: &EnqueueError) -> (String, bool) {
     let lease_lost = matches!(error, EnqueueError::Store(StoreError::LeaseLost(_)));
     (error.to_string(), lease_lost || error.is_retryable())
@@ -211,7 +212,7 @@ pub fn addresses(mesh: &Mesh) -> (SocketAddr, SocketAddr) {
 }
 
 async fn say(outlet: &Outlet, said: Response) {
-    // One who has gone needs no answer.
+    // The client may have disconnected.
     let _ = outlet.send(said).await;
 }
 
@@ -232,7 +233,7 @@ async fn tell_membership(mesh: Mesh, outlet: Outlet) {
                 present = snapshot.members.len() as u32;
                 (Change::Snapshot, None)
             }
-            // The snapshot that follows says what they amount to.
+            // A snapshot follows, which covers the missed events.
             Delivery::Missed(_) => continue,
             Delivery::Event(event) => {
                 match event.change {
@@ -278,12 +279,13 @@ async fn tell_jobs(mesh: Mesh, outlet: Outlet) {
     }
 }
 
-/// Adds an event to the news; returns how many were missed instead.
+/// Appends a delivered event to `news`. Returns the number of missed events that the delivery
+/// reports.
 fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
     let event = match delivery {
         Delivery::Event(event) => event,
         Delivery::Missed(events) => return events,
-        // The counters are asked for by those who want them.
+        // Clients that need the counters request them explicitly.
         Delivery::Snapshot(_) => return 0,
     };
     let at_us = now_us();
@@ -299,7 +301,7 @@ fn take(delivery: JobDelivery, news: &mut Vec<JobNews>) -> u64 {
         JobEvent::Requeued { from, buffered, interrupted, .. } => {
             JobNews::Requeued { at_us, from: from.node, buffered, interrupted }
         }
-        // A newer kind of event says nothing that this protocol knows.
+        // Skip kinds of event that this protocol does not know.
         _ => return 0,
     });
     0

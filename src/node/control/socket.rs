@@ -23,12 +23,12 @@ use crate::node::handle::mesh::Mesh;
 /// The maximum length of a socket path in bytes. Linux allows 107 and macOS 103, but the socket is
 /// first bound under a longer temporary name that ends in the process id.
 pub const SOCKET_PATH_BYTES_MAX: usize = 100;
-/// Connections served at once. Past it one that has asked nothing yet makes room; if all have, the new
-/// one is closed.
+/// The maximum number of concurrent connections. At the limit, the oldest connection that has sent
+/// no request is closed. If there is none, the new connection is closed.
 const CONNECTIONS_MAX: usize = 32;
-/// Lines that wait for one connection.
+/// The maximum number of response lines queued per connection.
 const LINES_MAX: usize = 64;
-/// Time for the process that holds a socket to accept a connection.
+/// How long to wait for the owner of an existing socket to accept a connection.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// The reason why a node's control socket could not be created.
@@ -133,7 +133,7 @@ pub async fn bind(path: &Path) -> Result<BoundSocket, SocketError> {
                 }
                 Ok(Err(e)) if e.kind() == io::ErrorKind::NotFound => {}
                 Ok(Err(e)) => return Err(at(path)(e)),
-                // One that is too busy to accept lives too.
+                // A timeout means that the owner is alive, but too busy to accept.
                 Ok(Ok(_)) | Err(_) => return Err(SocketError::Taken(path.into())),
             }
         }
@@ -148,7 +148,7 @@ fn make_runtime_folder() -> Result<(), SocketError> {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
         Err(e) => return Err(at(&path)(e)),
     }
-    // Among the temporary files, another user may have made it first.
+    // In the shared temporary directory, another user may have created the folder first.
     let metadata = fs::symlink_metadata(&path).map_err(at(&path))?;
     if files::is_private_folder(&metadata) {
         Ok(())
@@ -157,7 +157,8 @@ fn make_runtime_folder() -> Result<(), SocketError> {
     }
 }
 
-/// Serves an embedded node at `path` until it stops. Where that cannot be, the node goes on without.
+/// Serves the control socket of an embedded node until the node stops. If the socket cannot be
+/// bound, the node runs without it.
 pub(crate) async fn attach(mesh: &Mesh, path: &Path) {
     let socket = match bind(path).await {
         Ok(socket) => socket,
@@ -212,7 +213,7 @@ pub async fn serve(mut socket: BoundSocket, service: Service) {
     }
 }
 
-/// A connection that is served until this is dropped, the oldest first.
+/// A connection's task, which is aborted when this is dropped.
 struct Connection {
     task: JoinHandle<()>,
     has_asked: Rc<Cell<bool>>,
@@ -246,8 +247,8 @@ async fn serve_connection(
         }
         Ok::<_, io::Error>(())
     };
-    // A client that has asked all it wanted may still read: it is written to until the last watch
-    // is over, or until it closes.
+    // A client that has closed its write half may still be reading. Keep writing until its last
+    // watch ends or it disconnects.
     tokio::try_join!(read, write)?;
     Ok(())
 }

@@ -9,11 +9,12 @@ use meshwork_actors::runtime::clock::unix_ms;
 use super::finding::{Finding, Severity};
 use crate::node::control::socket::runtime_folder;
 
-/// The beginning of 2025: a clock before it was never set.
+/// The start of 2025. A clock that shows an earlier time was never set.
 const PLAUSIBLE_FROM_MS: u64 = 1_735_689_600_000;
-/// Open files for the node itself, with streams to some hundred peers or readers of its page.
+/// The file descriptors that the node itself needs, with streams to a few hundred peers or
+/// dashboard clients.
 const OWN_FILES: u64 = 768;
-/// Those of a handler that runs a command.
+/// The file descriptors that one slot needs to run a command.
 const FILES_A_SLOT: u64 = 6;
 
 pub(super) fn clock() -> Finding {
@@ -45,7 +46,7 @@ pub(super) fn open_files(slots: usize) -> Finding {
     }
 }
 
-/// What is wrong with the folder of the sockets, if anything is.
+/// Returns a warning if the folder for control sockets is unusable.
 pub(super) fn status_socket() -> Option<Finding> {
     let folder = runtime_folder();
     let there = if folder.exists() { &folder } else { folder.parent()? };
@@ -59,7 +60,7 @@ pub(super) fn status_socket() -> Option<Finding> {
     ))
 }
 
-/// The filesystem of a folder that this user can write, and that has room for `bytes`; else why it is of no use.
+/// Checks that `folder` is writable, is local and has `bytes` free, and returns its filesystem.
 pub(super) fn usable(folder: &Path, bytes: u64) -> Result<Filesystem, String> {
     let found = files::check_writable(folder).and_then(|()| Filesystem::of(folder));
     let found =

@@ -22,9 +22,9 @@ use crate::node::config::Config;
 use crate::node::config::check::Checked;
 use crate::node::lifecycle::start::{Ports, leave_out_itself};
 
-/// Time to resolve a name and to connect.
+/// The timeout for resolving a name and connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
-/// Peers that are greeted at a time.
+/// The maximum number of concurrent handshakes.
 const GREETINGS_MAX: usize = 32;
 
 pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
@@ -39,8 +39,8 @@ pub(super) fn keys(Checked { keyring, exposure, .. }: &Checked) -> Finding {
     }
 }
 
-/// Describes the links that the running nodes have reported, and compares their lease terms with this
-/// node's, which no handshake does for unlinked nodes.
+/// Describes the links that the running nodes have reported. Also compares their lease terms with
+/// this node's, because unlinked nodes have no handshake that would.
 fn links(config: &Config, nodes: &[NodeStatus]) -> Vec<Finding> {
     let texts =
         nodes.iter().filter_map(|it| linking::describe(it, nodes)).chain(linking::advice(nodes));
@@ -68,7 +68,8 @@ pub(super) async fn examine(
     leave_out_itself(&mut others, own).await;
     let reported = known.as_ref().map(|it| links(config, &it.nodes)).unwrap_or_default();
     let has_key = checked.keyring.sends_with().is_some();
-    // No peer can have a store that is not there yet, and each will say so.
+    // If the store does not exist yet, use a placeholder id. No peer can share that store, so each
+    // handshake reports a mismatch.
     let of_new = || MeshIdentity::new(&config.mesh_name, StoreId(0), config.virtual_nodes);
     let mesh = known.map_or_else(|| of_new().with_lease_term(config.lease_term), |it| it.mesh);
     let me = Sender { node: checked.id.clone(), generation: Generation::default() };

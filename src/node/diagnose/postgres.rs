@@ -1,4 +1,4 @@
-//! Judges whether a PostgreSQL server is fit to hold a store.
+//! Checks whether a PostgreSQL server is suitable for a store.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const START_CONNECTIONS: i64 = 2;
 /// that vacuum cannot remove, and a busy node leaves several of them per transaction.
 const SNAPSHOT_TRANSACTIONS_MAX: i32 = 50_000;
 
-/// A snapshot is also reported once it has been open this long, which few intended ones are.
+/// A snapshot is also reported once it has been open this long, which is rarely intentional.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the findings about a server. An error among them means that no node can use the server.

@@ -37,7 +37,7 @@ fn unmigrated(version: i64) -> String {
     format!("the tables are {tables}, and auto_migrate is off; run `meshwork migrate`")
 }
 
-/// What a store that is there says of its mesh.
+/// The mesh identity, leases and nodes read from an existing store.
 pub(super) struct Known {
     pub(super) mesh: MeshIdentity,
     pub(super) leases: Vec<LeaseRow>,
@@ -72,7 +72,8 @@ async fn read(
     let known = async {
         let leases = store.call(Leases).await.map_err(|e| e.to_string())?;
         if leases.is_empty() {
-            // To ask whose it is would make it this mesh's, if it is nobody's yet.
+            // Do not request the store's identity, because that would assign an unowned store to
+            // this mesh.
             return Ok(None);
         }
         let nodes = store.call(ListNodes).await.map_err(|e| e.to_string())?;
@@ -198,7 +199,7 @@ async fn open_postgres(
         Err(ConnectError::Older { found: 0, .. }) => {
             Severity::Ok.of("store", "no tables yet; the first node will create them")
         }
-        // Migrations after version 2 only add.
+        // Migrations after version 2 are purely additive.
         Err(ConnectError::Older { found, .. }) => outdated(found.into(), found < 2),
         Err(error) => return Err(error.to_string()),
     });

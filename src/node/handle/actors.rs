@@ -127,7 +127,8 @@ impl Mesh {
 
     /// Deletes the state and the timers of an actor, if the state still has the `expected` version.
     ///
-    /// Waiting messages stay. They find a new actor, as does a message that is being handled, which runs again.
+    /// Waiting messages are kept, and are handled by a new actor. A message that is being handled
+    /// runs again on the new actor.
     ///
     /// # Errors
     /// Returns an [`ActorError`] as [`replace_actor`](Self::replace_actor) does.

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::node::lifecycle::shutdown::Shutdown;
 
-/// Time for an arbiter, or the store, to answer.
+/// The timeout for an arbiter or the store to respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// The result of [`Mesh::liveness`](crate::Mesh::liveness) or

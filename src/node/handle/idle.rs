@@ -42,7 +42,7 @@ impl Mesh {
             #[cfg(feature = "periodic")]
             self.sweep_schedules(None).await;
             let mut watch = IdleWatch::new(horizon);
-            // The lease keeper reports a store that fails.
+            // Store errors are only retried here. The lease keeper reports them.
             while self.load().running > 0
                 || !self.read_work().await.is_ok_and(|reading| watch.observe(&reading))
             {
@@ -55,7 +55,8 @@ impl Mesh {
         }
     }
 
-    /// Reads in the order in which a job moves: from another lease to the queue, and on to this node.
+    /// Reads the remaining work in the order in which a job moves: other nodes' leases, then the
+    /// queue, then this node's claims.
     async fn read_work(&self) -> Result<Reading, StoreError> {
         let (store, me) = (self.store(), self.id());
         let leases = store.call(Leases).await?;

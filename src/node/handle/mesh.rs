@@ -80,8 +80,8 @@ use crate::outcome::Outcome;
 use crate::wiring::placement::Own;
 use crate::wiring::record::WiringRecord;
 
-/// Membership events that wait for a reader of [`Mesh::events`]; one that is slower gets a fresh
-/// snapshot.
+/// The number of membership events buffered for a reader of [`Mesh::events`]. A reader that falls
+/// further behind gets a new snapshot.
 const EVENTS_WAITING: usize = 256;
 
 /// A handle to a running node, used to enqueue jobs, await their outcomes and observe the mesh.
@@ -126,13 +126,13 @@ struct Inner {
     history: Arc<Recorder>,
     enqueuer: Enqueuer,
     stored_calls: broadcast::Sender<JobId>,
-    /// Has one clone for each caller that awaits an outcome.
+    /// Counts the callers that await an outcome. Each holds one clone.
     callers: Arc<()>,
     seeds: usize,
-    /// Weak, for a value may hold this handle.
+    /// The values from `provide`. The reference is weak, because a value may contain this handle.
     late: Weak<LateData>,
     started: Instant,
-    /// `control`, `work`, then those of handlers.
+    /// The `control` and `work` arbiters, followed by the handlers' arbiters.
     arbiters: Vec<(String, ArbiterHandle)>,
     /// Keeps the connections that handlers have opened alive after a graceful shutdown.
     _handler_arbiters: Arc<Own>,
@@ -242,7 +242,7 @@ impl Mesh {
         actix_rt::spawn(async move {
             tokio::select! {
                 _ = futures_util::future::join4(prune, progress, report, record) => {}
-                // A store that others share lives on.
+                // Stop these tasks with the node, because a shared store outlives it.
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
@@ -360,7 +360,7 @@ impl Mesh {
         self.0.identity.links().is_unlinked(node)
     }
 
-    /// For what asks it beside the node.
+    /// Returns the store, for requests that bypass the node's actors.
     pub(crate) fn store(&self) -> &StoreHandle {
         &self.0.store
     }
@@ -460,7 +460,7 @@ impl Mesh {
     /// the new value. Values supplied with [`data`](crate::MeshBuilder::data) are never replaced.
     pub fn provide<T: Send + Sync + 'static>(&self, value: T) {
         if let Some(late) = self.0.late.upgrade() {
-            // What it replaces is dropped outside of the lock.
+            // Keep a clone, so that the replaced value is dropped outside the lock.
             let _before = late.0.borrow().clone();
             late.0.send_modify(|values| *values = values.with(value));
         }
@@ -1275,7 +1275,7 @@ impl Mesh {
         self.0.shutdown.run(deadline).await
     }
 
-    /// The same without waiting for it.
+    /// Requests a shutdown without waiting for it.
     pub(crate) fn request_shutdown(&self, deadline: Duration) {
         self.0.shutdown.request(deadline);
     }

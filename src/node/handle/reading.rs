@@ -1,4 +1,4 @@
-//! The data that a node supplies to the web dashboard, both its own and the demo's.
+//! The data that a node supplies to its own web dashboard or to the demo's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::handle::mesh::Mesh;
 use crate::node::handle::sample::Sample;
 
-/// Time for an actor to answer. The page of a node that is stuck goes on without.
+/// The timeout for an actor to respond. If the node is stalled, the dashboard omits that data.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// The state, load and round-trip time of one member of the mesh, as observed by a node.

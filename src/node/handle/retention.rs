@@ -17,7 +17,8 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// Returns [`RetentionError`] if the rule is invalid or one too many, or the store request fails.
+    /// Returns [`RetentionError`] if the rule is invalid, there are too many rules, or the store
+    /// request fails.
     ///
     /// # Examples
     ///

@@ -40,7 +40,8 @@ impl Mesh {
     /// an added schedule of the same name, which stays paused if it was. Returns `false` if the
     /// schedule already existed in this form, so it is safe to call this at every start.
     ///
-    /// Each copy gets its own id and is due at its tick, whatever `job` says.
+    /// Each copy gets its own id and is due at its tick, regardless of the id and due time of
+    /// `job`.
     ///
     /// # Errors
     ///

@@ -43,9 +43,10 @@ impl Mesh {
 
     /// Sends a signal to the flow that holds a unique key, and starts `job` if there is none.
     ///
-    /// The job and the signal are stored in one commit. Concurrent callers start one flow, which gets
-    /// all their signals, and a [repeated](SendSignal::id) signal starts nothing. The ticket is that of
-    /// the flow that has the signal, and [is a duplicate](Ticket::is_duplicate) unless that is `job`.
+    /// The job and the signal are stored in one commit. Concurrent callers start one flow, which
+    /// gets all their signals, and a [repeated](SendSignal::id) signal starts nothing. The ticket
+    /// refers to the flow that received the signal. It [is a duplicate](Ticket::is_duplicate) if
+    /// that flow is not `job`.
     ///
     /// `signal` must be [addressed](SendSignal::to_unique) to the job's type and unique key. Its tenant
     /// defaults to the job's.
@@ -83,7 +84,7 @@ impl Mesh {
         Ok(Ticket::of_request(id, holder))
     }
 
-    /// Returns why an enqueue would refuse a job that a signal may start.
+    /// Checks that a job that a signal may start would be accepted by `enqueue`.
     pub(crate) async fn check_start(&self, job: &NewJob) -> Result<(), EnqueueError> {
         let checked = self.enqueuer().deque.send(CheckJob((*job.spec).clone())).await;
         checked.unwrap_or(Err(EnqueueError::Stopping))

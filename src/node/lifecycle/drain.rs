@@ -36,39 +36,41 @@ use crate::node::tasks::pulse;
 use crate::wiring::node::DrainRecipients;
 use crate::wiring::placement::Arbiters;
 
-/// Ends a node, whatever the cause. It is a task of its own, so that a caller who stops waiting leaves
-/// no node half ended; and it outlives the handles, so that dropping them ends nothing.
+/// The task that stops a node, whatever the cause.
+///
+/// It is a separate task, so that a caller that stops waiting cannot leave the node half stopped.
+/// It outlives the handles, so that dropping them does not stop the node.
 pub(crate) struct End {
     pub(crate) deaths: Deaths,
     pub(crate) running: Vec<Running>,
-    /// `LeaseKeeper`: the first to end.
+    /// The `LeaseKeeper`, which is stopped first.
     pub(crate) lease_keeper: Option<Running>,
     pub(crate) recipients: DrainRecipients,
     pub(crate) arbiters: Arbiters,
     pub(crate) history: Arc<Recorder>,
     /// How long an arbiter may be blocked before the node stops.
     pub(crate) stall_limit: Duration,
-    /// The store that this node started: the last to end.
+    /// The store actor, if this node started it. It is stopped last.
     pub(crate) store: Option<Running>,
     pub(crate) faults: watch::Receiver<Option<StopReason>>,
-    /// Until when handlers may return, once a shutdown is asked for.
+    /// The deadline for running handlers, once a shutdown has been requested.
     pub(crate) requested: watch::Receiver<Option<Instant>>,
     /// Whether an operator has asked the node to drain.
     pub(crate) drain_requested: watch::Receiver<bool>,
     pub(crate) stopped: watch::Sender<Option<Stopped>>,
-    /// The same for those who know nothing of shutdowns.
+    /// Publishes only the stop reason, for receivers that do not need the shutdown report.
     pub(crate) reason: watch::Sender<Option<StopReason>>,
 }
 
 impl End {
     pub(crate) async fn run(mut self) {
-        // Dropped with its System, it has nothing to report of actors that go the same way.
+        // If this task is dropped with its `System`, do not report the actors that are dropped too.
         let _unreported = Unreported(self.deaths.clone());
         let mut requested = self.requested.clone();
         let request = async {
             match requested.wait_for(Option::is_some).await {
                 Ok(deadline) => *deadline,
-                // The handles are gone, and the node lives on.
+                // All handles were dropped, and the node keeps running.
                 Err(_) => std::future::pending().await,
             }
         };
@@ -97,8 +99,8 @@ impl End {
             }
         };
         self.deaths.expect();
-        // It took every actor with it, and one of them was the first to be missed; or a shutdown found
-        // nobody to ask.
+        // A stopping `System` takes all actors with it. That first appears as one actor's death, or
+        // as a shutdown whose requests fail, so report the real cause.
         let system_ended = system::system_thread().await.is_none();
         let reason = if system_ended { StopReason::SystemEnded } else { reason };
         if !matches!(reason, StopReason::ShutDown | StopReason::Drained) {
@@ -109,7 +111,7 @@ impl End {
             );
         }
         if shutdown.is_none() {
-            // No handler is polled any more, whatever else takes its time.
+            // Stop polling handlers immediately, however long the remaining steps take.
             self.recipients.identity.end_lease();
         }
         let is_crash = match &reason {
@@ -118,7 +120,8 @@ impl End {
             other => matches!(other, StopReason::ArbiterBlocked { .. }),
         };
         if is_crash {
-            // Any handler may be what has done it: elsewhere it would do so again, and again.
+            // Any running handler may have caused the fault. Declare a crash, so that its job
+            // cannot keep crashing other nodes.
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, self.foretell(LeaseEnd::Crash)).await;
         }
         let mut all_ended = true;
@@ -126,8 +129,8 @@ impl End {
             all_ended &= end_actor(actor).await;
         }
         if shutdown.is_none() && all_ended {
-            // Its jobs go on elsewhere at once. Where an actor did not end, a handler may still run
-            // there: then the lease has to run out first.
+            // Retire the lease, so that other nodes take over the jobs at once. If an actor did not
+            // stop, a handler may still be running, so the lease must expire instead.
             let owner = self.recipients.identity.owner();
             let retired = self.recipients.retire.call(Retire { owner });
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, retired).await;
@@ -136,13 +139,14 @@ impl End {
             self.history.catch_up().await;
         }
         if let Some(store) = self.store {
-            // A store that does not close in time has committed what it answered.
+            // A timeout is harmless, because every request that the store acknowledged is
+            // committed.
             let close = self.recipients.close.send(Close);
             let _ = actix_rt::time::timeout(STOP_STEP_LIMIT, close).await;
             end_actor(store).await;
         }
         if shutdown.is_none() {
-            // After a fault, not even the tasks that handlers have spawned may go on.
+            // After a fault, also stop the tasks that handlers have spawned.
             self.arbiters.of_handlers.stop();
         }
         self.arbiters.stop();
@@ -150,15 +154,15 @@ impl End {
         self.stopped.send_replace(Some(Stopped { reason, shutdown }));
     }
 
-    /// Tells the store how the lease is to end.
+    /// Declares to the store how the lease will end.
     fn foretell(&self, end: LeaseEnd) -> impl Future + use<> {
         let owner = self.recipients.identity.owner();
         self.recipients.foretell.call(Foretell { owner, end })
     }
 
-    /// Carries a [`Drain`] from its first step to its report.
+    /// Drives a [`Drain`] to completion and returns its report.
     async fn shut_down(&mut self) -> Report {
-        // A process that is killed because this takes too long has not crashed.
+        // Declare the stop first, so that a kill during a slow shutdown does not count as a crash.
         actix_rt::spawn(self.foretell(LeaseEnd::Stop).map(drop));
         let (clock, mut drain) = (Clock, Drain::default());
         let mut steps = FuturesUnordered::new();
@@ -172,7 +176,8 @@ impl End {
             while let Some(effect) = drain.poll_effect() {
                 match effect {
                     Effect::CloseStealer => self.recipients.close_stealer.do_send(CloseStealer),
-                    // Whether it is idle is asked again when it counts.
+                    // Ignore the replies. `AwaitHandlers` sends this request again and waits for
+                    // them.
                     Effect::CloseExecutor => {
                         self.recipients.await_idle.iter().for_each(|it| it.do_send(AwaitIdle));
                     }
@@ -204,25 +209,27 @@ impl End {
         }
     }
 
-    /// Begins a step; what comes of it is an input.
+    /// Starts a step of the drain. The returned future yields its result as an input.
     fn step(&mut self, step: Step) -> LocalBoxFuture<'static, Input> {
         let it = &self.recipients;
         let done = move |_| Answer::Done(step);
-        // Singletons see the request for a shutdown and its deadline themselves.
+        // Singletons observe the shutdown request and its deadline themselves, so only wait for
+        // them.
         let and_singletons = |handlers: LocalBoxFuture<'static, Result<(), MailboxError>>| {
             let all = try_join(handlers, it.await_singletons.send(AwaitSingletons));
             answer(step, all, move |_| Answer::Done(step))
         };
         match step {
             Step::CloseDeque => answer(step, it.close_deque.send(CloseDeque), Answer::Closed),
-            // It comes with the claims.
+            // This step is started by `Effect::Release` instead, which carries the claims.
             Step::Release => std::future::pending().boxed_local(),
             Step::AwaitHandlers => {
                 let ended = and_singletons(ask_all(&it.await_idle, || AwaitIdle).boxed_local());
                 let [_, host] = it.await_idle.clone();
                 async move {
                     let input = ended.await;
-                    // They may have called actors after the host was idle.
+                    // Wait for the actor host again, because handlers and singletons may have
+                    // called actors after it became idle.
                     host.send(AwaitIdle).await.map_or(Input::Failed(step), |()| input)
                 }
                 .boxed_local()
@@ -246,7 +253,7 @@ impl End {
                 }
                 None => Self::nothing(step),
             },
-            // A mesh that hears of no leave finds out by probing.
+            // If the announcement is lost, the other members detect the departure by probing.
             Step::AnnounceLeave => answer(step, it.leave.send(Leave), done),
             Step::Retire => {
                 let retire = it.retire.call(Retire { owner: it.identity.owner() });
@@ -268,7 +275,7 @@ fn ask_all<M: Message<Result = ()> + Send + 'static>(
     join_all(recipients.iter().map(|it| it.send(message()))).map(|all| all.into_iter().collect())
 }
 
-/// The input that an answer is; an error says that nobody answers.
+/// Converts a reply into an input for the drain. An error becomes `Input::Failed`.
 fn answer<T, E>(
     step: Step,
     answer: impl Future<Output = Result<T, E>> + 'static,
@@ -278,7 +285,7 @@ fn answer<T, E>(
         .boxed_local()
 }
 
-/// From its drop on, the ends of actors are not reported.
+/// A guard that suppresses reports of actor deaths once it is dropped.
 struct Unreported(Deaths);
 
 impl Drop for Unreported {
@@ -292,7 +299,7 @@ fn overseer_died() -> StopReason {
     StopReason::ActorDied { actor: "Overseer".into(), reason }
 }
 
-/// Ends an actor; false when it does not end.
+/// Stops an actor. Returns `false` if it does not stop in time.
 async fn end_actor(actor: Running) -> bool {
     let name = actor.name();
     let ended = actix_rt::time::timeout(STOP_STEP_LIMIT, actor.stop()).await.is_ok();

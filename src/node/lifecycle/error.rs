@@ -152,7 +152,7 @@ pub enum StartError {
     Registration {
         /// The name of the handler or singleton.
         name: String,
-        /// The explanation.
+        /// A description of the problem.
         problem: String,
     },
 }

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use crate::node::lifecycle::error::StartError;
 use crate::node::lifecycle::shutdown::Shutdown;
 
-/// How long a start waits for a seed to answer before it returns anyway: a seed that is down is not
-/// fatal, and is tried again.
+/// How long startup waits for a seed to respond. An unavailable seed is not fatal, and is retried
+/// in the background.
 const JOIN_LIMIT: Duration = Duration::from_secs(3);
 
 /// Waits until a seed has responded, all `seeds` are known to be down, or [`JOIN_LIMIT`] has passed.
@@ -40,7 +40,8 @@ pub(crate) async fn wait(
     let joining = seeding.borrow().joining.clone();
     let refused = joining.refused.len();
     match joining.refused.into_iter().next() {
-        // One that is wrong does no harm beside one that is only late.
+        // Fail only if all seeds refused. One wrong seed is harmless while another may still
+        // respond.
         Some((seed, reason)) if !joining.joined && refused == seeds => {
             shutdown.run(Duration::ZERO).await;
             Err(StartError::SeedRefused { seed, reason })

@@ -105,7 +105,7 @@ impl Default for Program {
     }
 }
 
-/// What it takes to run attempts beside a node, as tests do.
+/// The components needed to run attempts outside the node's actors, as tests do.
 pub(crate) struct Runners {
     pub(crate) set: HandlerSet,
     pub(crate) handlers: Arc<Handlers>,
@@ -123,7 +123,7 @@ pub(crate) struct Started {
     pub(crate) announced: watch::Sender<Option<Instant>>,
     /// Requests a shutdown.
     pub(crate) shutdown: watch::Sender<Option<Instant>>,
-    /// Where handlers say how far they are.
+    /// The board on which handlers report their progress.
     pub(crate) progress: Arc<ProgressBoard>,
     #[cfg(target_os = "linux")]
     pub(crate) passes: Option<Passes>,
@@ -131,7 +131,7 @@ pub(crate) struct Started {
     pub(crate) gossip: SocketAddr,
     pub(crate) steal: SocketAddr,
     pub(crate) store: StoreHandle,
-    /// Takes the notices that the store would send, if the store is shared.
+    /// Lets the node send itself the notices that a shared store does not send.
     pub(crate) notify: Option<mpsc::Sender<Notice>>,
     /// The store, if this node started one of its own.
     pub(crate) own_store: Option<Running>,
@@ -146,9 +146,9 @@ pub(crate) struct Started {
     /// Decides when finished jobs are deleted.
     pub(crate) pruner: Pruner,
     pub(crate) retention: NodeRetention,
-    /// What users of the handle are told.
+    /// The value that `Mesh::drain_limit` returns.
     pub(crate) drain_limit: Duration,
-    /// Where the reason of its end is told.
+    /// Publishes the reason why the node stopped.
     pub(crate) reason: watch::Sender<Option<StopReason>>,
 }
 
@@ -206,7 +206,7 @@ pub(crate) async fn start_actors(
     let host = machines::host(&config, (here.clone(), known), (&handlers, types), sharing);
 
     if config.slots == 0 {
-        // A node that runs nothing claims nothing and steals nothing.
+        // A node without slots neither claims nor steals jobs.
         config.stealing = false;
         config.buffer = 0;
     }
@@ -253,7 +253,8 @@ pub(crate) async fn start_actors(
             &config.store,
         );
         let (registered, at) = registered.await?;
-        // Only the holder of a name may replace its declaration.
+        // Declare retention only after registering, because only the holder of a node id may
+        // replace its declaration.
         if !retention.is_empty()
             && let Err(error) =
                 Admin::new(&store, None).declare_retention(&checked.id, &retention).await
@@ -396,7 +397,7 @@ pub(crate) async fn start_actors(
     Ok((started, runners))
 }
 
-/// Joins the passes, and registers the handlers that run by them.
+/// Joins the pass directory, and registers the handlers that run in worker processes.
 #[cfg(target_os = "linux")]
 fn join_passes(config: &Config, program: &mut Program) -> Result<Option<PassParts>, StartError> {
     let PassSettings { no_worker_after, orphans_after } = config.of_passes;

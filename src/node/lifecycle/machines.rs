@@ -24,8 +24,8 @@ use meshwork_protocol::tags::Tags;
 use crate::node::config::Config;
 use crate::wiring::node::{JobMachines, MembershipMachines};
 
-/// They start from the own record alone, and from the seeds. A node with a key also dials the nodes
-/// that the store lists.
+/// Builds the membership state machines, which initially know only this node and its seeds. A node
+/// with a key also dials the nodes that the store lists.
 pub(crate) fn membership(
     config: &Config,
     identity: &Identity,
@@ -51,14 +51,14 @@ pub(crate) fn membership(
     }
 }
 
-/// Returns the settings of the host of actors, which the dispatcher shares.
+/// Returns the actor host's settings, which the dispatcher also uses.
 pub(crate) fn host(
     config: &Config,
     (here, known): (HandlerSet, KnownHandlers),
     (handlers, types): (&Handlers, BTreeMap<HandlerName, Arc<str>>),
     sharing: Sharing,
 ) -> HostConfig {
-    // Timers run at half of the wait, so a shorter one would keep them spinning.
+    // Timers fire at half of the wait, so a wait below 2 ms would make them spin.
     let affinity_wait = match config.affinity_wait {
         Duration::ZERO => Duration::ZERO,
         wait => wait.max(Duration::from_millis(2)),
@@ -71,7 +71,7 @@ pub(crate) fn host(
     HostConfig { here, known, types, policies, sharing, polling, affinity_wait }
 }
 
-/// `leases` holds the lease that the registration granted.
+/// Builds the job state machines. `leases` holds the lease that the registration granted.
 pub(crate) fn jobs(
     config: &Config,
     identity: &Identity,

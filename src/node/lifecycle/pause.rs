@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) struct Pause<'a> {
     pub(crate) shutdown: &'a Shutdown,
     pub(crate) executor: &'a Recipient<PauseStarts>,
-    /// Has one clone for each caller that awaits an outcome.
+    /// Counts the callers that await an outcome. Each holds one clone.
     pub(crate) callers: &'a Arc<()>,
 }
 

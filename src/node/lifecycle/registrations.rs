@@ -30,35 +30,35 @@ pub(crate) struct Registration {
     pub(crate) needs: Vec<DataType>,
 }
 
-/// A handler whose jobs do not each run in a slot.
+/// The kind of a handler whose jobs do not take one slot each.
 pub(crate) enum Group {
     Chunks(ChunkRule),
     /// The jobs are messages to the actors with this name and type.
     Actor(&'static str, DataType, Arc<dyn Codec>),
 }
 
-/// The handlers of a node, and what is asked of them.
+/// The validated handlers of a node, with their options.
 pub(crate) struct Registered {
     pub(crate) handlers: Arc<Handlers>,
-    /// Those that run here: none without slots.
+    /// The handlers that run on this node. Empty if the node has no slots.
     pub(crate) here: HandlerSet,
-    /// All that are registered, whether the node has slots or not.
+    /// All registered handlers, even if the node has no slots.
     pub(crate) all: HandlerSet,
     pub(crate) known: KnownHandlers,
     pub(crate) max_attempts: BTreeMap<HandlerName, u32>,
-    /// Of those that have any.
+    /// The limits of the handlers that have any.
     pub(crate) limits: BTreeMap<HandlerName, Limits>,
     pub(crate) chunks: BTreeMap<HandlerName, ChunkRule>,
-    /// The name of the actors that each message is for.
+    /// The name of the actor type that handles each message.
     pub(crate) types: BTreeMap<HandlerName, Arc<str>>,
     pub(crate) codecs: Arc<Codecs>,
 }
 
-/// All that a builder was given.
+/// The handlers and middleware given to the builder, not yet validated.
 #[derive(Default)]
 pub(crate) struct Registrations {
     pub(crate) here: Vec<Registration>,
-    /// The names of those that other nodes run.
+    /// The names of the handlers that only other nodes run.
     pub(crate) elsewhere: BTreeSet<String>,
     /// The types of the values that are provided after the start.
     pub(crate) later: BTreeSet<TypeId>,
@@ -74,7 +74,7 @@ impl Registrations {
         self.here.push(job);
     }
 
-    /// Adds handlers that run in threads, where no transaction can go with them.
+    /// Adds blocking handlers. They run on pool threads, so they cannot take a transaction.
     pub(crate) fn add_blocking(
         &mut self,
         blocking: impl Iterator<Item = Registration>,
@@ -89,7 +89,8 @@ impl Registrations {
         Ok(())
     }
 
-    /// Checks them, for a node with these slots whose handlers share `data`. Nothing is left of them here.
+    /// Validates the registrations against the node's `slots` and shared `data`, and moves them out
+    /// of `self`.
     pub(crate) fn register(
         &mut self,
         data: &HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
@@ -135,7 +136,8 @@ impl Registrations {
             if job.max_attempts == 0 {
                 return Err(StartError::NoAttempts(name()));
             }
-            // An invalid name fails each typed enqueue. Jobs from elsewhere can still run.
+            // Ignore an invalid queue name here. It makes each typed enqueue fail, but jobs
+            // enqueued elsewhere can still run.
             let queue = QueueName::new(job.queue).ok().filter(|_| job.queue != QueueName::DEFAULT);
             defaults
                 .insert(handler.clone(), HandlerDefaults { queue, max_attempts: job.max_attempts });

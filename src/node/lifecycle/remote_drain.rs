@@ -27,7 +27,8 @@ impl RemoteDrain {
         DrainWatch { requested: self.requested.clone(), _held: self.watches.subscribe() }
     }
 
-    /// Waits for the request, and then gives running handlers up to `limit`. Ends with the node.
+    /// Waits for a drain request, and then requests a shutdown that gives running handlers up to
+    /// `limit`. Returns early if the node stops.
     pub(crate) async fn obey(mut self, shutdown: Shutdown, limit: Duration) {
         let obey = async {
             wait(&mut self.requested).await;

@@ -75,12 +75,13 @@ pub(crate) async fn serve<S: Future, F: Future>(
     Ok((served, report.into_result()?))
 }
 
-/// The server is an opaque future, so this is a guess. A false positive only delays its stop.
+/// Guesses whether the server, an opaque future, is actix-web. A false positive only delays its
+/// stop.
 fn may_be_actix_web<S, F>() -> bool {
     actix_rt::System::is_registered() || type_name::<(S, F)>().contains("actix_server::")
 }
 
-/// The signals that ask a program to end.
+/// The signals that request a shutdown: SIGINT and SIGTERM.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

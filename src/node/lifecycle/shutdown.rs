@@ -57,7 +57,7 @@ impl From<Report> for ShutdownReport {
     }
 }
 
-/// How a node ended.
+/// The reason why a node stopped, and the report of a graceful shutdown.
 #[derive(Clone)]
 pub(crate) struct Stopped {
     pub(crate) reason: StopReason,
@@ -118,7 +118,7 @@ impl Shutdown {
     pub(crate) async fn wait(&self) -> Stopped {
         let mut stopped = self.stopped.clone();
         let stopped = stopped.wait_for(Option::is_some).await.ok().and_then(|s| s.clone());
-        // The task that says so went with the System.
+        // Without a value, the task that publishes it was dropped with the `System`.
         stopped.unwrap_or(Stopped { reason: StopReason::SystemEnded, shutdown: None })
     }
 

@@ -40,12 +40,13 @@ use crate::node::lifecycle::predecessor::{has_exited, outlast};
 use crate::wiring::placement::Arbiters;
 use crate::wiring::record::STORE_BOUND;
 
-/// How long the addresses of seeds are waited for to see whether they are this node's: a name that takes
-/// longer is dialled like any other.
+/// The timeout for resolving a seed to check whether it is this node. A seed that takes longer is
+/// dialled like any other.
 const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long the last node of this name has to answer, beside some round trips, where nothing is known of
-/// its process: what accepts there may be another program, which says nothing.
+/// How long the previous holder of this node id has to respond, plus a few round trips, if its
+/// process is not known to be alive. The address may now belong to another program that never
+/// responds.
 const HOLDER_WAIT: Duration = Duration::from_millis(500);
 
 /// Shows whether a start is in a long wait, during which it holds no lease and can simply be dropped.
@@ -61,7 +62,7 @@ impl Waiting {
     }
 }
 
-/// The ports of a node, bound, and the addresses that others are told.
+/// A node's bound ports and advertised addresses.
 pub(crate) struct Ports {
     pub(crate) gossip: Bound,
     pub(crate) steal: TcpListener,
@@ -96,10 +97,10 @@ fn advertised(checked: &Checked, bound: SocketAddr, steal_port: u16) -> (SocketA
     (gossip, SocketAddr::new(steal_ip, steal_port))
 }
 
-/// A store that a node can use.
+/// An open store.
 pub(crate) struct Opened {
     pub(crate) handle: StoreHandle,
-    /// Its actor, where the node has started one of its own.
+    /// The store's actor, if this node started it.
     pub(crate) own: Option<Running>,
     pub(crate) notices: Option<Notices>,
 }
@@ -133,7 +134,7 @@ pub(crate) async fn open(
         Kind::Sqlite { path, options, shared_file } => {
             use meshwork_actors::store::sqlite::SqliteStore;
             let (path, mut options) = (path.clone(), options.clone());
-            // A batch that waits longer than this for other writers would cost the lease.
+            // A longer wait for other writers could make the lease expire.
             options.busy_wait = options.busy_wait.min(*lease_term / 3);
             let open = if *shared_file { SqliteStore::open_shared } else { SqliteStore::open };
             let opened = actix_rt::task::spawn_blocking(move || open(path, &options));
@@ -164,7 +165,8 @@ pub(crate) async fn open(
     }
 }
 
-/// What this node has in common with the others of its mesh; the store says which one it is, and whose.
+/// Returns the identity that all nodes of the mesh share. The store supplies its id, and checks
+/// that it belongs to this mesh.
 pub(crate) async fn identify(
     store: &StoreHandle,
     config: &Config,
@@ -192,12 +194,13 @@ pub(crate) async fn register(
         if let Some(row) = last.as_ref().filter(|it| !it.reaped && has_exited(it) != Some(true)) {
             let (holder, is_running) = (row.gossip.unwrap_or(gossip), has_exited(row).is_some());
             let in_use = || StartError::IdInUse { id: id.clone(), holder };
-            // Another process has started at the same time and was faster. At this node's own address,
-            // it may instead be a predecessor whose commit went through late.
+            // Another process registered this id concurrently. But if the lease has this node's own
+            // address, it may instead be a predecessor's delayed commit.
             if was_overtaken && (is_running || holder != gossip) {
                 return Err(in_use());
             }
-            // Another node may be starting that asks this one the same: each says who it is meanwhile.
+            // Another starting node may be probing this address in the same way, so answer
+            // handshakes in the meantime.
             let me = Sender { node: id.clone(), generation: Generation::default() };
             let me = Endpoint::without_lease(mesh, me, gossip, keyring.clone());
             let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
@@ -210,7 +213,8 @@ pub(crate) async fn register(
                 if holder != gossip && answers_to(&me, holder, connector, is_running).await {
                     return Ok(None);
                 }
-                // The holder ran on this machine, and on a system without Linux's namespaces.
+                // With SQLite and no process identity, the holder ran on this machine, on a system
+                // without Linux's namespaces. Its silence therefore means that it is gone.
                 if kind.is_sqlite() && row.process.is_none() {
                     return Ok(Some(Reaped::default()));
                 }
@@ -223,7 +227,8 @@ pub(crate) async fn register(
         }
         let register = Register {
             node: id.clone(),
-            // A store in memory forgets, so the wall clock stands in for its counter.
+            // An in-memory store loses its generation counter on restart, so use wall-clock time
+            // instead.
             at_least: Generation(if kind.is_memory() { unix_ms() } else { 1 }),
             gossip: Some(gossip),
             over: Some(last.as_ref().map_or(Generation(0), |row| row.owner.generation)),
@@ -246,22 +251,24 @@ pub(crate) async fn register(
     }
 }
 
-/// Whether a node of the name of `me` answers at `holder`.
+/// Returns `true` if another node with the same id as `me` responds at `holder`.
 async fn answers_to(
     me: &Endpoint,
     holder: SocketAddr,
     connector: &dyn Connector,
     process_lives: bool,
 ) -> bool {
-    // A process that lives may be slow; of one that nothing is known of the address may be another's.
+    // Wait longer for a process that is known to be alive, since it may only be slow. Otherwise the
+    // address may belong to another program.
     let wait = if process_lives { RESPONSE_TIMEOUT } else { HOLDER_WAIT };
     let began = Clock.now();
     let Ok(stream) = connect(connector, holder).await else { return false };
     let round_trip = Clock.now().saturating_since(began);
     match actix_rt::time::timeout(wait + 4 * round_trip, me.identify(stream)).await {
-        // Without a generation it is this process itself: the old address leads to the new one.
+        // A peer without a generation is this process itself, reached through the old address.
         Ok(Ok(peer)) => peer.node == me.identity.node && peer != me.identity.sender(),
-        // Anybody can say that: it counts only where the kernel says that the holder lives.
+        // These errors are not authenticated, so trust them only if the kernel confirms that the
+        // holder is alive.
         Ok(Err(LinkError::Stream(StreamError::KeyRefused(_) | StreamError::KeyRequired))) => {
             process_lives
         }
@@ -269,14 +276,15 @@ async fn answers_to(
     }
 }
 
-/// Leaves out what is named twice, and the seeds that stand for this node at `me` and no other: nobody
-/// would answer who has not joined.
+/// Removes duplicate seeds, and seeds that resolve only to this node's address `me`, since a node
+/// cannot join through itself.
 pub(crate) async fn leave_out_itself(seeds: &mut Vec<String>, me: SocketAddr) {
     seeds.sort();
     seeds.dedup();
     let are_itself = seeds.iter().map(|seed| async move {
         let found = actix_rt::time::timeout(RESOLVE_LIMIT, tokio::net::lookup_host(seed)).await;
-        // `localhost` stands for ::1 too, where nobody listens beside 127.0.0.1.
+        // `localhost` also resolves to ::1, where nothing listens if the node is bound to
+        // 127.0.0.1.
         let besides = SocketAddr::new(Ipv6Addr::LOCALHOST.into(), me.port());
         let Ok(Ok(found)) = found else { return false };
         let found: Vec<SocketAddr> = found.collect();

@@ -9,8 +9,8 @@ use actix_rt::{Arbiter, System};
 
 use crate::node::lifecycle::error::StartError;
 
-/// The `System`'s own arbiter is the one thread of which there is one, whatever the user's servers
-/// do.
+/// Checks that the caller runs on the `System`'s own arbiter. That thread is unique, however many
+/// workers the user's servers start.
 pub(crate) async fn on_system_arbiter() -> Result<(), StartError> {
     Arbiter::try_current().ok_or(StartError::NoSystem)?;
     match system_thread().await {
@@ -20,8 +20,8 @@ pub(crate) async fn on_system_arbiter() -> Result<(), StartError> {
     }
 }
 
-/// The thread of the `System`'s own arbiter; `None` where there is no `System`, or it has ended: what it
-/// blocks on may go on for a while.
+/// Returns the thread of the `System`'s own arbiter, or `None` if there is no running `System`. The
+/// future passed to `block_on` can outlive its `System`.
 pub(crate) async fn system_thread() -> Option<ThreadId> {
     let system = System::try_current()?;
     let (sender, thread) = tokio::sync::oneshot::channel();

@@ -1,8 +1,8 @@
 //! Keeps a node's copy of the [`Overview`], for all of its viewers and scrapes.
 //!
-//! While anybody is watching, a thread reads the shared census once per second and takes its turn at
-//! counting. Callers only read the thread's latest result, so their number does not affect the
-//! store. A node that nobody watches has no such thread.
+//! While there is a viewer or scraper, a thread reads the shared census once per second, and counts
+//! the jobs when this node wins the claim to do so. Callers only read the thread's latest result,
+//! so their number does not affect the store. An unmonitored node has no such thread.
 
 mod refresh;
 mod shared;
@@ -18,8 +18,8 @@ use meshwork_protocol::overview::compose::{Facts, Viewpoint, compose};
 
 use self::shared::{Published, Shared, Watcher};
 
-/// How long a caller waits for a current overview. It exceeds the time after which a silent store
-/// counts as unavailable, so that the caller learns of that.
+/// How long a caller waits for a current overview. This exceeds the store's response timeout, so
+/// that the result can report an unavailable store.
 const WAIT_MAX: Duration = Duration::from_millis(2_500);
 
 /// A node's source of overviews. Clones share one cache. This type is not part of the stable API.

@@ -1,4 +1,5 @@
-//! The thread that reads the shared census, counts when it is this node's turn, and publishes overviews.
+//! The thread that reads the shared census, counts the jobs when this node wins the claim, and
+//! publishes overviews.
 //!
 //! It is a thread of its own because a scrape may come from outside any runtime, and because adding
 //! up a census should not delay the node's actors.
@@ -22,10 +23,10 @@ use tokio::task::JoinSet;
 
 use super::shared::{Published, Shared, Watcher};
 
-/// The pause between two reads of the shared row, which also has the paused queues.
+/// The interval between reads of the shared census row, which also lists the paused queues.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// The pause while callers may be waiting for another node's count.
+/// The read interval while callers may be waiting for another node's count.
 const AWAIT_EVERY: Duration = Duration::from_millis(100);
 
 /// How often the nodes are read if there is no viewer. Their reports change no more often.
@@ -34,14 +35,14 @@ const NODES_EVERY: Duration = Duration::from_secs(5);
 /// A store that takes longer for a small read counts as unavailable, as in the readiness check.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// The pause after a count that failed, which may have been expensive.
+/// The backoff after a failed count, which may have been expensive.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// Starts the thread. It ends when nobody watches any more, or when `shared` is dropped.
+/// Starts the thread. It exits when no viewer or scraper is left, or when `shared` is dropped.
 pub(super) fn spawn(shared: &Arc<Shared>) {
     let (weak, changes) = (Arc::downgrade(shared), shared.counted_changes());
     let mut refresher = Refresher { facts: shared.kept().clone(), changes, ..Refresher::default() };
-    // A problem may have ended and returned while this node was not looking.
+    // A problem may have ended and recurred while the thread was not running.
     refresher.facts.onsets.clear();
     let thread = std::thread::Builder::new().name("overview".into()).spawn(move || {
         match tokio::runtime::Builder::new_current_thread().enable_time().build() {
@@ -111,7 +112,8 @@ impl Refresher {
                 }
             }
         }
-        // Other nodes would have to wait for the claim of an abandoned count to expire.
+        // Finish the count in progress. Otherwise other nodes would have to wait for its claim to
+        // expire.
         self.counting.join_next().await;
     }
 
@@ -147,7 +149,7 @@ impl Refresher {
         if let Some(mut census) = census
             && self.facts.census.as_ref().is_none_or(|held| census.replaces(held, row.now_ms))
         {
-            // An older node's figures serve only until this node has counted.
+            // A census from an older release is used only until this node has taken its own.
             if census.backlogs.is_none() {
                 census.expires_ms = census.counted_ms;
             }
@@ -197,7 +199,8 @@ impl Refresher {
             None => unix_ms(),
         };
         let is_outdated = facts.census.as_ref().is_none_or(|it| it.is_outdated(facts.now_ms));
-        // Until the census expires there may be no further attempt, so the error may be long over.
+        // Report a count error only if the census is outdated. Until then the count may not be
+        // retried, so the error may be stale.
         let count_error = self.count_error.as_ref().filter(|_| is_outdated).map(|(error, _)| error);
         facts.error = self.read_error.as_ref().or(count_error).cloned();
         let view = (shared.view)();

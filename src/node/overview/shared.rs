@@ -11,11 +11,12 @@ use tokio::sync::{Notify, watch};
 /// How long the overview is kept fresh after a viewer's request. Pages poll more often than this.
 const VIEWED_FOR: Duration = Duration::from_secs(6);
 
-/// How long it is kept fresh after a scrape. A registry is encoded synchronously, so the next
-/// scrape cannot wait for a count.
+/// How long the overview is kept fresh after a scrape. A registry is encoded synchronously, so the
+/// next scrape cannot wait for a count.
 const SCRAPED_FOR: Duration = Duration::from_secs(330);
 
-/// An older overview means that the thread had stopped, so callers wait for the next.
+/// The maximum age of a current overview. An older one means that the thread had stopped, so
+/// callers wait for a new one.
 const CURRENT_FOR: Duration = Duration::from_secs(4);
 
 /// The kind of caller that wants overviews.
@@ -36,7 +37,8 @@ pub(super) struct Published {
 }
 
 impl Published {
-    /// Returns `true` if waiting would gain nothing for a caller that knows of `changes` invalidations.
+    /// Returns `true` if a caller that has seen `changes` invalidations need not wait for a newer
+    /// overview.
     pub(super) fn is_current(&self, changes: u64) -> bool {
         let is_counted = self.changes >= changes && !self.is_outdated;
         self.at.elapsed() < CURRENT_FOR && (is_counted || !self.overview.store.ok)
@@ -57,7 +59,7 @@ pub(super) struct Shared {
     pub(super) store: StoreHandle,
     pub(super) view: Box<dyn Fn() -> Viewpoint + Send + Sync>,
     pub(super) published: watch::Sender<Option<Published>>,
-    /// Ends the thread's pause, once an invalidation is followed by a request.
+    /// Wakes the thread when a request follows an invalidation.
     pub(super) wake: Arc<Notify>,
     /// The facts that were published last, so that the next thread can show them if the store is down.
     kept: Mutex<Facts>,
@@ -88,14 +90,15 @@ impl Shared {
         !std::mem::replace(&mut demand.has_thread, true)
     }
 
-    /// Makes the thread end as if nobody had watched for a long time.
+    /// Clears the recorded requests, so that the thread exits.
     pub(super) fn unwatch(&self) {
         let mut demand = self.demand();
         (demand.viewed, demand.scraped) = (None, None);
         self.wake.notify_one();
     }
 
-    /// Returns the most demanding current watcher. After `None`, the thread has to end.
+    /// Returns the active kind of watcher, preferring viewers. If this returns `None`, the thread
+    /// must exit.
     pub(super) fn watcher(&self) -> Option<Watcher> {
         let mut demand = self.demand();
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| at.elapsed() < time);

@@ -21,10 +21,10 @@ use super::error::ScheduleChangeError;
 use super::status::ScheduleStatus;
 use super::template::{self, Template};
 
-/// How often a change is tried while others change the same schedule.
+/// The maximum number of attempts at a change that conflicts with concurrent changes.
 const TRIES: usize = 50;
 
-/// How often a trigger is read while it waits for a node.
+/// The poll interval while a trigger waits for a node.
 const TRIGGER_READ_EVERY: Duration = Duration::from_millis(100);
 
 type Changed<T> = Result<T, ScheduleChangeError>;
@@ -114,7 +114,8 @@ impl ScheduleAdmin<'_> {
         if let (_, Some(refusal)) = self.undeclared(&namesakes).await? {
             return Err(refusal);
         }
-        // A schedule that gets another handler moves to another key, and takes its state along.
+        // Changing a schedule's handler changes its key, so carry the record's state over to the
+        // new key.
         let key = definition.key();
         namesakes.retain(|record| record.definition.key() != key);
         let define = |stored: Option<Record>, now_ms| {
@@ -158,7 +159,7 @@ impl ScheduleAdmin<'_> {
         let leases = self.0.call(Leases).await?;
         let is_live = |node: &NodeId| leases.iter().any(|lease| lease.owner.node == *node);
         let is_active = |it: &Record| it.is_run_with(None) || it.is_declared(is_live);
-        // The entry that a renamed handler has left behind does not run beside its successor.
+        // Do not trigger the stale record of a renamed handler in addition to its successor.
         let has_active = records.iter().any(is_active);
         records.retain(|record| is_active(record) == has_active);
         let (placer, mut last) = (Placer::new(leases), None);
@@ -217,7 +218,8 @@ impl ScheduleAdmin<'_> {
                 _ => sleep(TRIGGER_READ_EVERY).await,
             }
         };
-        // A later tick may have replaced the trigger's outcome in the record. Its job then stands in.
+        // A later tick may have overwritten the trigger's outcome in the record. Return that tick's
+        // job instead.
         let later = [record.duplicate, record.last_run].into_iter().flatten();
         let later = later.filter(|it| it.at_ms >= run.at_ms).map(|it| it.job);
         let candidates: Vec<JobId> = [run.job].into_iter().chain(later).collect();
@@ -299,8 +301,8 @@ impl ScheduleAdmin<'_> {
         Ok(has_changed)
     }
 
-    /// Writes the record and the jobs that `change` returns for the current record, again if somebody
-    /// else writes first. Returns `None` if there is nothing to change.
+    /// Writes the record and the jobs that `change` returns for the current record, and retries
+    /// after a conflict. Returns `None` if there is nothing to change.
     async fn update(
         self,
         key: String,

@@ -12,7 +12,8 @@ use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use meshwork_protocol::id::HandlerName;
 use meshwork_protocol::schedule::{CatchUp, Definition, ScheduleSource, Timetable};
 
-/// The unit of each field of the longest form of an expression, and the constant length of its cycle.
+/// The unit of each field of a seven-field expression, and the length of its cycle if that is
+/// constant.
 const FIELDS: [(&str, Option<u16>); 7] = [
     ("second", Some(60)),
     ("minute", Some(60)),
@@ -32,7 +33,8 @@ fn fields(expression: &str) -> Vec<&str> {
     fields
 }
 
-/// Explains a lowercase expression that only other schedulers accept.
+/// Returns a remedy for an expression that only other schedulers accept. `expression` must be
+/// lowercase.
 fn advice(expression: &str) -> Option<&'static str> {
     Some(match expression.split([' ', '\t', '=']).next()? {
         "@reboot" => {
@@ -107,7 +109,8 @@ impl Schedule {
         let failed = |reason: String| ScheduleError { text: expression.to_owned(), reason };
         let name = expression.trim().to_ascii_lowercase();
         let expression = if name == "@midnight" { "@daily" } else { expression };
-        // The library applies this rule only to a bare `*`, and not to `*/2`.
+        // In cron, both day fields must match if either starts with `*`. The library applies that
+        // rule only to a bare `*`, and not to `*/2`.
         let is_star =
             |at: usize| fields(expression).get(at).is_some_and(|it| it.starts_with(['*', '?']));
         let parser = CronParser::builder().dom_and_dow(is_star(3) || is_star(5)).build();
@@ -162,8 +165,8 @@ impl Schedule {
         Self::cron(&definition.cron)?.in_zone(&definition.zone)
     }
 
-    /// Describes a step that never reaches a second value, and so cannot mean what it says. A step of
-    /// exactly one cycle, such as `*/60` for minutes, does mean it.
+    /// Returns a warning if a cron step is so large that it selects only one value. A step of
+    /// exactly one cycle, such as `*/60` for minutes, behaves as written and is accepted.
     pub(super) fn flaw(&self) -> Option<String> {
         let fields = fields(&self.expression).into_iter().zip(FIELDS).enumerate();
         let mut entries = fields.flat_map(|(at, (field, about))| {
@@ -294,7 +297,8 @@ mod tests {
 
     #[test]
     fn every_form_of_expression_follows_the_rule_over_both_clock_changes() {
-        // Changes at 02:00, of 30 minutes, of two hours, at midnight, and of a whole day.
+        // These zones cover clock changes at 02:00 and at midnight, and shifts of 30 minutes, two
+        // hours and a whole day.
         let zones = [
             ("Europe/Berlin", "2026"),
             ("America/New_York", "2026"),

@@ -9,12 +9,13 @@ use meshwork_protocol::schedule::{Definition, ScheduleSource};
 
 use super::cron::Schedule;
 
-/// Creates the job of a tick, given in milliseconds since the Unix epoch.
+/// Creates the job for a tick. The argument is the tick's time in milliseconds since the Unix
+/// epoch.
 pub(super) type Make = Box<dyn Fn(u64) -> Result<UntypedEnqueue, EnqueueError> + Send>;
 
 pub(crate) struct Declaration {
     pub(super) definition: Definition,
-    /// Set unless the definition contains the job.
+    /// The function that creates the job, unless the definition contains the job.
     pub(super) make: Option<Make>,
 }
 

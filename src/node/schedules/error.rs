@@ -16,14 +16,14 @@ pub enum ScheduleChangeError {
     /// The job is invalid, too large, or has an option that cannot repeat.
     #[error("the job cannot be scheduled: {0}")]
     BadJob(String),
-    /// The cron expression has a step that cannot mean what it says, such as `*/90` for minutes,
-    /// or its last tick has passed.
+    /// The cron expression has a step that exceeds its field, such as `*/90` for minutes, or its
+    /// last tick has passed.
     #[error("`{cron}` cannot be scheduled: {reason}")]
     #[non_exhaustive]
     BadExpression {
         /// The expression.
         cron: String,
-        /// What is wrong, and what to write instead.
+        /// A description of the problem and its remedy.
         reason: String,
     },
     /// A node took the trigger of this schedule, but stored no job.

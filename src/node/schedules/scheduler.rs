@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::declaration::Declaration;
 use super::program::{NodeProgram, shown, warn_unusable};
 
-/// Requests beyond this many make their callers wait.
+/// The capacity of the request queue. Further callers wait for space.
 const REQUESTS_MAX: usize = 64;
 
 /// The parts of its node that the scheduler uses.

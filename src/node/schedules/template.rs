@@ -7,7 +7,7 @@ use meshwork_protocol::job::Due;
 use meshwork_protocol::options::EnqueueOptions;
 use meshwork_protocol::schedule::limits::STORED_JOB_BYTES_MAX;
 
-/// A valid job that can be enqueued again and again.
+/// A validated job that can be enqueued repeatedly.
 #[derive(Clone, Debug)]
 pub struct Template {
     pub(super) handler: HandlerName,

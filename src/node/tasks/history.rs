@@ -1,7 +1,7 @@
 //! Adds the node's figures to the mesh's [history](meshwork_protocol::history) every 20 s.
 //!
-//! The node that prunes also takes an overview once a minute. That adds the backlog, and notes when
-//! problems begin although nobody watches.
+//! The node that prunes also takes an overview once a minute. That records the backlog and the
+//! onset of problems, even while there is no viewer.
 
 use std::mem::{replace, take};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,12 +24,12 @@ use meshwork_protocol::store::retention::PRUNE_KEY;
 
 use crate::node::overview::Overviews;
 
-/// Nodes write at random within this time, so that their swaps rarely conflict.
+/// The maximum random delay of a write, which makes conflicts between nodes rare.
 const SPREAD_MS: u64 = 5_000;
 /// How long a shutdown or a viewer waits for the node's latest figures to be stored.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
 
-/// Whether the store's clock is read to date an addition.
+/// Whether to measure the store's clock offset before timestamping an addition.
 #[derive(Clone, Copy, PartialEq)]
 enum Offset {
     Measure,
@@ -40,11 +40,11 @@ pub(crate) struct Recorder {
     node: NodeId,
     store: StoreHandle,
     metrics: Arc<Metrics>,
-    /// The new marks, by this machine's clock.
+    /// The marks that have not been collected yet, timestamped by this machine's clock.
     marks: Mutex<Rollup>,
     /// The store's clock minus this machine's.
     offset_ms: AtomicI64,
-    /// The additions, and when the last was taken.
+    /// The writer of pending additions, and the time of the last collection.
     writer: tokio::sync::Mutex<(Writer, Instant)>,
 }
 
@@ -69,7 +69,7 @@ impl Recorder {
         });
     }
 
-    /// Stores the figures so far, unless the store is slow.
+    /// Stores the figures so far, waiting at most `CATCH_UP_LIMIT`.
     pub(crate) async fn catch_up(&self) {
         let write = async {
             self.collect(Offset::Measure).await;
@@ -81,7 +81,8 @@ impl Recorder {
     pub(crate) async fn run(self: Arc<Self>, overviews: Overviews, ring: Arc<ArcSwap<HashRing>>) {
         self.mark(MarkKind::Start, format!("node {} started", self.node));
         self.catch_up().await;
-        // The first write is skipped, but its figures must not be charted with those of the next minute.
+        // Skip the first write, but collect its figures, so that they are not charted with the next
+        // minute's.
         let first_interval = sleep(Duration::from_millis(WRITE_EVERY_MS));
         sleep(self.until_next_write()).await;
         self.collect(Offset::Reuse).await;

@@ -16,10 +16,11 @@ use meshwork_protocol::store::{NoteProgress, StoreError};
 use crate::handler::progress::ProgressBoard;
 use crate::wiring::node::ProgressRecipients;
 
-/// The pause between two writes. What is said meanwhile replaces what was said before.
+/// The minimum interval between writes. Within it, a job's newer report replaces its older one.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Runs until the store has stopped. What it does not take is lost: the next word of a handler says more.
+/// Writes progress reports until the store has stopped. Reports whose write fails are dropped,
+/// because a handler's next report supersedes them.
 pub(crate) async fn write(board: Arc<ProgressBoard>, recipients: ProgressRecipients) {
     loop {
         let progress = board.take().await;

@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 
-/// How many questions an arbiter may leave unanswered.
+/// The number of probes that an arbiter may miss before it counts as blocked.
 const BEATS_MISSED_MAX: u32 = 8;
 
 struct Pulse {
     name: String,
     arbiter: ArbiterHandle,
-    /// Beats since the last answer.
+    /// The number of probe intervals since the arbiter last responded.
     missed: Arc<AtomicU32>,
 }
 
 impl Pulse {
-    /// Asks once more, unless the last question waits for its answer.
+    /// Sends a probe unless one is outstanding, and returns the number of missed probes.
     fn beat(&self) -> u32 {
         let missed = self.missed.fetch_add(1, Ordering::Relaxed);
         if missed == 0 {
@@ -32,7 +32,7 @@ impl Pulse {
     }
 }
 
-/// The first of `arbiters` that does not turn for `limit`, by its name.
+/// Waits until one of `arbiters` has been blocked for `limit`, and returns its name.
 pub(crate) async fn first_blocked(
     arbiters: Vec<(String, ArbiterHandle)>,
     limit: Duration,

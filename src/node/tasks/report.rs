@@ -1,6 +1,6 @@
 //! Publishes the node's report in the store, by driving a [`Reporter`].
 //!
-//! The report is a request of its own and no part of a lease renewal, so it cannot make a renewal fail.
+//! The report is sent separately from lease renewals, so it cannot make a renewal fail.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use meshwork_protocol::store::{StoreError, WriteReport};
 
 use crate::wiring::node::ReportRecipients;
 
-/// Runs until the store has stopped.
+/// Publishes reports until the store has stopped.
 pub(crate) async fn publish(lease_term: Duration, recipients: ReportRecipients) {
     let ReportRecipients { write, quarantined, exclusions, identity, table, load, metrics } =
         recipients;

@@ -1,12 +1,12 @@
 //! Deletes finished jobs from the store when their retention period is over.
 //!
 //! Only the node that owns the retention key on the hash ring does this. It drives [`Pruner`],
-//! which deletes at most 512 jobs per request and normally uses a third of the store's time. After
-//! each step it lets the store return the freed disk space, at the same pace, unless it is behind.
+//! which deletes at most 512 jobs per request and normally uses a third of the store's time. Unless
+//! pruning is behind, the store releases the freed disk space after each batch, at the same pace.
 //!
-//! Each step reads the stored rules first. If they have changed, the node repeats its declaration before it
-//! follows them, because the store may have lost it. Every node also does so once a minute, which ends a
-//! disagreement with a departed node.
+//! The stored rules are read before each batch. If they have changed, the node first declares its
+//! own periods again, because the store may have lost them. Every node also repeats its declaration
+//! once a minute, which resolves any disagreement with a departed node.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use crate::node::config::store::Store;
 use crate::wiring::node::RetentionRecipients;
 
-/// Time from a node's start to the first look: others come first.
+/// The delay from a node's start to its first pruning, which gives other work priority.
 const FIRST_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the pruner of a node that starts now.
@@ -33,7 +33,7 @@ pub(crate) fn pruner(store: &Store) -> Pruner {
         .begins_small(store.is_sqlite())
 }
 
-/// Runs until the store has stopped.
+/// Prunes finished jobs until the store has stopped.
 pub(crate) async fn prune(
     pruner: watch::Sender<Pruner>,
     me: NodeId,

@@ -95,7 +95,7 @@ fn refusal(error: ActorError) -> Refusal {
 }
 
 pub(super) async fn replace(call: Call) -> Reply {
-    /// `Fields` takes a `null` for absent, but it is a valid state.
+    /// `Fields` treats `null` as absent, but `null` is a valid actor state.
     #[derive(Deserialize)]
     struct Body {
         state: Box<RawValue>,

@@ -56,7 +56,7 @@ impl Call {
         self.confirm(has_changed, done)
     }
 
-    /// Like [`changed`](Self::changed), but leaves the mark on the charts to the caller.
+    /// Like [`changed`](Self::changed), but does not add a mark to the charts.
     pub(super) fn confirm(&self, has_changed: bool, done: impl Display) -> Reply {
         self.page.changed();
         let note = if has_changed { "" } else { " (no change)" };

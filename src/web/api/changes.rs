@@ -40,7 +40,7 @@ pub(super) async fn rewind(call: Call) -> Reply {
     ok(Redacted::public(json!({ "done": "the flow was rewound" })))
 }
 
-/// Performs one step of a bulk action, which is a rewind if it has `from`.
+/// Applies a bulk action to one batch of jobs. With `from`, rewinds the jobs to that step instead.
 async fn apply(
     page: &Shared,
     action: BulkAction,
@@ -103,7 +103,8 @@ pub(super) async fn many(Call { page, request, body, .. }: Call) -> Reply {
     } else if let Some(filter) = filter {
         progress = page.admin().apply_to_query(action, &filter, cursor, change).await?;
     }
-    // A recount after every step would slow a long action down.
+    // Invalidate the overview only at the end. A recount after every batch would slow a long action
+    // down.
     if progress.next.is_none() {
         page.changed();
     }

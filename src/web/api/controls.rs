@@ -14,7 +14,8 @@ use super::fields::Fields;
 use crate::web::audit;
 use crate::web::refusal::Refusal;
 
-/// The most waiting jobs that a list of limits counts. A limit is edited when its backlog is longest.
+/// The maximum number of waiting jobs counted when listing limits. Operators tend to edit a limit
+/// just when its backlog is longest.
 const WAITING_MAX: u32 = 20_000;
 
 pub(super) async fn pause_queue(call: Call) -> Reply {

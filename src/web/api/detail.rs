@@ -24,7 +24,7 @@ use super::timeline::{self, Event};
 use crate::web::jobs::not_found;
 use crate::web::refusal::Refusal;
 
-/// The most prerequisites, and the most dependants, that are listed.
+/// The maximum number of prerequisites listed, and likewise of dependants.
 const RELATED_MAX: usize = 100;
 
 #[derive(Serialize)]
@@ -56,7 +56,7 @@ struct Body<'a> {
     trace: &'a Trace,
 }
 
-/// What the store knows of a job.
+/// The stored data of a job and its related jobs.
 struct Stored {
     job: FoundJob,
     detail: Inspection,
@@ -97,7 +97,7 @@ impl Stored {
             None => None,
         };
         let mut job = job.pop().ok_or_else(|| not_found(id))?;
-        // Lists may shorten the error.
+        // Use the full error, because `describe` may truncate it.
         job.error = detail.job.summary.error.clone().or(job.error);
         let has_cancelled_dependants = !cancelled.is_empty();
         Ok(Self {
@@ -184,7 +184,8 @@ fn body(stored: &Stored) -> Body<'_> {
     }
 }
 
-/// Returns all options, with the keys that this route has always had even if they are not set.
+/// Returns all options. For compatibility, the route's original keys are present even if they are
+/// not set.
 fn options(JobDetails { options, origin, .. }: &JobDetails) -> Value {
     let ms =
         |time: Option<Duration>| time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));

@@ -40,7 +40,7 @@ pub(super) async fn enqueue(call: Call) -> Reply {
         && job.terms.serial.is_none()
         && job.terms.after.is_none();
     check_prerequisites(node, &job).await?;
-    // First, so that a refusal means that nothing was stored.
+    // Admit the waiter before storing the job, so that a rejection means that nothing was stored.
     let waiter = Waiter::admit(&call, Waiting::Producer)?;
     let Accepted { id, duplicate, .. } = store(node, job).await.map_err(refusal)?;
     let (code, verb) = match duplicate {
@@ -51,12 +51,13 @@ pub(super) async fn enqueue(call: Call) -> Reply {
 
     let status = if is_due { JobStatus::Due } else { JobStatus::Scheduled };
     let mut outcome = Outcome::unfinished(id, handler, status);
-    // Only the store knows the status of these. The job is stored, so the client gets its id even if
-    // this read fails.
+    // Only the store knows the status of a duplicate or delayed job. A new job is already stored,
+    // so the client gets its id even if this read fails.
     if duplicate || !is_due {
         outcome = match Outcome::read(node.admin(), id).await {
             Ok(stored) => stored,
-            // The existing job may have another handler, by which its result has to be redacted.
+            // Redaction depends on the existing job's handler, which may differ and is unknown
+            // without this read.
             Err(refusal) if duplicate => return Err(refusal),
             Err(_) => outcome,
         };

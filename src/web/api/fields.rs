@@ -84,7 +84,8 @@ impl Fields {
                 return Err(self.bad(name, "given more than once"));
             }
         }
-        // The log cuts long texts, and must not lose an action that follows many ids.
+        // Sort in the order of `known`, so that the audit log's truncation cannot cut off an action
+        // that follows many ids.
         self.values.sort_by_key(|(name, _)| known.iter().position(|it| it == name));
         Ok(self)
     }

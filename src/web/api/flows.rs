@@ -40,7 +40,8 @@ pub(super) async fn signal(call: Call) -> Reply {
             let job = Placer::new(admin.store().call(Leases).await?).place(job);
             let job = job.map_err(|e| Refusal::bad("start", e))?;
             match node.check_start(&job).await {
-                // As with an enqueue, a client cannot choose a node that knows the handler.
+                // As with an enqueue, accept an unknown handler, because a client cannot choose a
+                // node that has it.
                 Ok(()) | Err(EnqueueError::UnknownHandler(_)) => {
                     admin.signal_or_start(signal.into(), job).await
                 }

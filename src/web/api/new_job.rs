@@ -12,7 +12,8 @@ use serde_json::Value;
 use super::fields::Members;
 use crate::web::refusal::Refusal;
 
-/// More than the JSON form has, so a longer object has an unknown or repeated field among these.
+/// The maximum number of members examined. It exceeds the number of valid fields, so a longer
+/// object has an unknown or repeated field within this prefix.
 const MEMBERS_MAX: usize = OPTIONS.len() + 3;
 
 pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
@@ -20,13 +21,14 @@ pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
         let refusal = |status| Refusal::new(status, error.to_string());
         let members = match serde_json::from_slice(body) {
             Ok(Members(members)) => members,
-            // The error would quote a job that was encoded twice, and refusals are logged.
+            // The parser's error would quote a doubly encoded job, which would then end up in the
+            // log.
             Err(error) if error.is_data() => {
                 return Refusal::new(StatusCode::BAD_REQUEST, "the body must be a JSON object");
             }
             Err(_) => return refusal(StatusCode::BAD_REQUEST),
         };
-        // The field at fault is the one with which the start of the object first has the same error.
+        // Add the fields one at a time. The first that reproduces the error is at fault.
         let mut start = Vec::new();
         for (name, value) in members.into_iter().take(MEMBERS_MAX) {
             start.push(format!("{}:{value}", Value::from(name.as_str())));
@@ -37,12 +39,13 @@ pub(super) fn read(body: &[u8]) -> Result<UntypedEnqueue, Refusal> {
                 return refusal(status).of_field(&excerpt(&name));
             }
         }
-        // No given field is at fault, and only one is required.
+        // No given field is at fault, so `handler`, the only required field, must be missing.
         refusal(StatusCode::BAD_REQUEST).of_field("handler")
     })
 }
 
-/// Checks the object of these members, which need not name a handler yet.
+/// Validates an object that has only `members`, and returns its error. A missing handler is
+/// allowed.
 fn error_of(members: &[String]) -> Option<JsonError> {
     let job = JobJson::parse(format!("{{{}}}", members.join(",")).as_bytes());
     let handler = |job: &JobJson| job.handler.clone().or_else(|| HandlerName::new("any").ok());

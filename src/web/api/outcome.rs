@@ -21,7 +21,7 @@ use crate::web::dashboard::{Shared, Waiting};
 use crate::web::jobs::not_found;
 use crate::web::refusal::Refusal;
 
-/// Many proxies and clients give up on a response after a minute.
+/// The maximum value of `wait_s`. Many proxies and clients give up on a response after a minute.
 const WAIT_S_MAX: u64 = 60;
 
 #[derive(Clone, Serialize)]
@@ -55,7 +55,7 @@ impl Outcome {
 
     pub(super) async fn read(admin: Admin<'_>, id: JobId) -> Result<Self, Refusal> {
         let mut job = admin.describe(Describe::Jobs(vec![id])).await?.pop();
-        // The id of a duplicate from the inbox stands for another job.
+        // The id of a duplicate from the inbox is an alias of another job.
         if job.is_none()
             && let Some(record) = admin.record(id).await?
         {
@@ -70,7 +70,7 @@ impl Outcome {
             });
         }
         let row = admin.lookup(vec![job.id]).await?.pop();
-        // Without an outcome, the job was retried between the two reads.
+        // If the row has no outcome, the job was retried between the two reads.
         let recorded = row.ok_or_else(|| not_found(id))?.recorded;
         Ok(Self::unfinished(job.id, job.handler, JobStatus::Due).with(recorded))
     }
@@ -91,7 +91,7 @@ impl Outcome {
     }
 }
 
-/// A request's place among those that wait for outcomes.
+/// A request that was admitted to wait for an outcome.
 pub(super) struct Waiter<'a> {
     page: &'a Shared,
     node: &'a Mesh,
@@ -112,8 +112,8 @@ impl<'a> Waiter<'a> {
         Ok(Some(Self { page, node, limit, client, _admitted: page.admit_waiter(kind)? }))
     }
 
-    /// Waits until the job finishes, the time is up, the client leaves, or the node or the dashboard
-    /// stops. Returns the latest that is known of the job.
+    /// Waits until the job finishes, the timeout expires, the client disconnects, or the node or
+    /// the dashboard stops. Returns the job's latest known status.
     pub(super) async fn wait(self, known: Outcome) -> Outcome {
         if known.finished {
             return known;
@@ -127,7 +127,7 @@ impl<'a> Waiter<'a> {
             () = self.page.closed() => {}
             () = actix_rt::time::sleep(self.limit) => {}
         }
-        // Each waiter reads at most once per second, so this needs no ration.
+        // Each waiter reads at most once per second, so this read needs no throttling.
         Outcome::read(self.node.admin(), known.id).await.unwrap_or(known)
     }
 }

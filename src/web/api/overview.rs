@@ -1,4 +1,4 @@
-//! The routes that describe the caller and the mesh. They wait for no search.
+//! The routes that describe the caller and the mesh. They never queue behind searches.
 
 use meshwork_protocol::history::{Period, Selection};
 use meshwork_protocol::redaction::Redacted;

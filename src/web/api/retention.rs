@@ -13,7 +13,7 @@ use super::fields::Fields;
 use crate::web::audit;
 use crate::web::refusal::Refusal;
 
-/// About 285 years, which is within the range of the settings.
+/// The maximum retention period: about 285 years, which is within the range of the settings.
 const AGE_MS_MAX: u64 = 9_000_000_000_000;
 
 pub(super) async fn list(call: Call) -> Reply {

@@ -24,7 +24,7 @@ use crate::web::dashboard::Anybody;
 use crate::web::refusal::Refusal;
 
 const OPENAPI: &str = include_str!("openapi.json");
-/// Room for 1,000 job ids, however the JSON is indented.
+/// The maximum size of an ordinary body. It fits 1,000 job ids, however the JSON is indented.
 const BODY_BYTES_MAX: usize = 64 << 10;
 const JOB_BYTES_MAX: usize = ARGUMENT_BYTES_MAX + BODY_BYTES_MAX;
 const ACTOR_BYTES_MAX: usize = STATE_BYTES_MAX + BODY_BYTES_MAX;

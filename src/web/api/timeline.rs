@@ -1,4 +1,4 @@
-//! Arranges what the store has recorded about a job in order of time.
+//! Builds a chronological list of a job's recorded events.
 
 use std::collections::BTreeMap;
 
@@ -52,10 +52,10 @@ pub(super) fn of<'a>(
         event: job.status.name(),
         node: job.node.as_ref(),
         attempt: Some(job.attempts).filter(|attempts| *attempts > 0),
-        // A dead job's error is usually that of its last failure.
+        // Omit a dead job's error if it repeats the last failure's, as it usually does.
         text: job.error.as_deref().filter(|it| errors.last().is_none_or(|last| last.error != *it)),
     });
-    // The first and last events keep their places, even if the clocks that timed them disagree.
+    // The first and last events are not sorted, because the clocks that timed them may disagree.
     let accepted = Event { at_ms: job.accepted_ms, event: "accepted", ..Event::default() };
     [accepted].into_iter().chain(history).chain(due).chain(end).collect()
 }

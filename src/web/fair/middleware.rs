@@ -24,7 +24,7 @@ use super::task::{Kind, Task, TenantQueue, next_poll};
 /// [`FairServer`](super::FairServer), it is also charged for reading and writing its sockets. On a
 /// stock `HttpServer`, socket work is not isolated.
 ///
-/// actix-web runs the middleware that was registered last first. Register `Tenants` after the
+/// actix-web runs middleware in reverse order of registration. Register `Tenants` after the
 /// middleware that tenants should be charged for, and before any that its key depends on, such as
 /// authentication.
 ///
@@ -99,7 +99,8 @@ where
     type Future = Ready<Result<Self::Transform, ()>>;
 
     fn new_transform(&self, service: S) -> Self::Future {
-        // The server limits the number of connections.
+        // The `reading` executor needs no limits, because the server limits the number of
+        // connections.
         let unlimited =
             ExecutorOptions { tenant_max: usize::MAX, max: usize::MAX, ..self.options.clone() };
         ready(Ok(TenantsService {
@@ -163,7 +164,8 @@ where
     }
 }
 
-/// A request and its response. Dropping it moves the connection to the `reading` lane.
+/// A guard that lives as long as a request and its response. Dropping it moves the connection to
+/// the `reading` queue.
 struct Exchange {
     connection: Weak<Task>,
     reading: TenantQueue,

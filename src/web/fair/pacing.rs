@@ -28,7 +28,7 @@ pub(super) type Next<E = Box<dyn Error>> = Option<Result<Bytes, E>>;
 struct Pacer {
     /// The part of the latest chunk that has not been passed on.
     rest: Bytes,
-    /// The poll of a task in which the body was last polled.
+    /// The number of the task poll in which the body was last polled.
     last_poll: u64,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn pace_request(request: &mut ServiceRequest) {
     request.set_payload(Payload::Stream { payload: Box::pin(paced) });
 }
 
-/// A response body, by whether sending it takes further work.
+/// A response body, classified by whether it needs pacing.
 pub(super) enum Body {
     /// The body is in memory and fits in one piece.
     Small(BoxBody),

@@ -1,4 +1,4 @@
-//! Runs a request in its tenant's lane when its connection cannot move there, as on a stock
+//! Runs a request in its tenant's queue when its connection cannot move there, as on a stock
 //! `HttpServer`. The response and its body are relayed to the connection through channels.
 
 use std::error::Error;
@@ -21,7 +21,7 @@ const PIECES_AHEAD_MAX: usize = 8;
 
 /// Starts `respond` in `lane`, and returns a future of its response.
 ///
-/// Dropping that future or the response's body cancels the work in the lane.
+/// Dropping the returned future or the response's body cancels the work.
 pub(super) fn start(
     lane: TenantQueue,
     respond: impl Future<Output = actix_web::Result<ServiceResponse>> + 'static,

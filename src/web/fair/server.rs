@@ -220,12 +220,12 @@ impl fmt::Debug for FairServer {
     }
 }
 
-/// Starts each connection of `http` as a movable task, in the lane of its client's IP address.
+/// Starts each connection of `http` as a movable task, in the queue of its client's IP address.
 fn by_peer<H>(http: H) -> impl ServiceFactory<TcpStream, Config = ()>
 where
     H: ServiceFactory<TcpStream, Config = ()> + 'static,
 {
-    // The server limits the number of connections.
+    // The executor needs no limits, because the server limits the number of connections.
     let peers = FairExecutor::<Option<IpAddr>>::start(ExecutorOptions {
         tenant_max: usize::MAX,
         max: usize::MAX,

@@ -72,10 +72,11 @@ impl TenantQueue {
     }
 }
 
-/// What a task runs.
+/// The kind of work that a task runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// An HTTP/1 connection, which serves one request at a time and can follow its tenant.
+    /// An HTTP/1 connection. It serves one request at a time, so it can move to that request's
+    /// tenant.
     Connection,
     /// A single request or a spawned future.
     Other,

@@ -12,8 +12,8 @@ use serde_json::value::RawValue;
 use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX};
 use super::spool::Spool;
 
-/// The most input that one item may take. An item that is merely too large for a job is skipped, but
-/// one without an end must not fill the memory.
+/// The maximum size of one array item. An item that is merely too large for a job is skipped. This
+/// limit keeps an unterminated item from exhausting memory.
 const ITEM_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 
 /// Writes the items of one or more consecutive arrays to `spool`.

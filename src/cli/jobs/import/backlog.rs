@@ -1,4 +1,5 @@
-//! Remembers the jobs whose prerequisites are not stored yet, and the ids that stand for other jobs.
+//! Tracks the jobs whose prerequisites are not stored yet, and maps the ids of duplicates to the
+//! jobs that hold their unique keys.
 //!
 //! Both can grow with the input, so they are kept in a temporary SQLite database. SQLite holds it in a
 //! small cache, and creates a file only when that is full.
@@ -27,7 +28,8 @@ const STILL_HELD: &str = "
 
 pub(super) struct Backlog {
     db: Connection,
-    // Most imports leave both tables empty, and then run no queries.
+    // The number of held records. With `has_holders`, this avoids queries while the tables are
+    // empty, as they are in most imports.
     held: u64,
     has_holders: bool,
 }
@@ -89,7 +91,7 @@ impl Backlog {
         Ok(())
     }
 
-    /// Removes and returns the first record that misses no prerequisite.
+    /// Removes and returns the first held record whose prerequisites are all available.
     pub(super) fn pop_ready(&mut self) -> Result<Option<(Place, Vec<u8>)>> {
         if self.held == 0 {
             return Ok(None);
@@ -117,8 +119,8 @@ impl Backlog {
             .try_for_each(|place| place.map(&mut visit))
     }
 
-    /// Returns the first `max` held records, each with a prerequisite that it misses. No record may be
-    /// ready.
+    /// Returns the first `max` held records, each with one of its missing prerequisites. Requires
+    /// that no held record is ready.
     pub(super) fn first_held(&self, max: u64) -> Result<Vec<(Place, JobId)>> {
         self.db
             .prepare_cached(STILL_HELD)?

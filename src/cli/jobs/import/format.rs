@@ -11,7 +11,7 @@ use crate::cli::jobs::args::InputFormat;
 
 /// The number of non-blank lines that are examined. An import stops after as many invalid lines.
 const SAMPLE_LINES: usize = 101;
-/// The sample ends here, even within a line.
+/// The maximum size of the sample, which may end within a line.
 const SAMPLE_BYTES: usize = 2 * RECORD_BYTES_MAX;
 
 const UNKNOWN: &str = "the input is not JSON objects, a JSON array, or CSV with a header row; if it \
@@ -62,7 +62,8 @@ pub(super) fn detect(
                 return Ok((Format::Objects, sample));
             }
             (1, false) => may_be_json = !is_named_csv,
-            // The objects that follow are the items of an array that other text precedes.
+            // An array starts after some other text, so the following objects are its items, not
+            // separate records.
             (_, true) => (may_be_json, has_late_array) = (false, true),
             // An invalid first line does not invalidate the other lines.
             (_, false) if sample[start] == b'{' && starts_object(line) => {

@@ -4,7 +4,7 @@
 
 use super::record::{NOT_TEXT, Place, RECORD_BYTES_MAX, Record};
 
-/// Occurs within the input if files were concatenated.
+/// The byte order mark, which also occurs in the middle of concatenated files.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Collects lines into records.

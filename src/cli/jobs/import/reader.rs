@@ -18,7 +18,7 @@ use crate::cli::jobs::args::InputFormat;
 use crate::cli::jobs::spec::Maker;
 use crate::cli::output;
 
-/// The input, and what the command line says about it.
+/// The input, with the command-line options that describe it.
 pub(super) struct Source {
     pub(super) bytes: Box<dyn Read + Send>,
     pub(super) encoding: Option<&'static Encoding>,

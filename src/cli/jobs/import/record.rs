@@ -1,4 +1,5 @@
-//! The unit that every input format is split into: the JSON text of one job, and its place in the input.
+//! Defines a record, the unit that every input format is split into: the JSON text of one job, and
+//! its location in the input.
 
 use std::fmt;
 
@@ -22,7 +23,8 @@ impl Place {
         Self { line, item: None }
     }
 
-    /// Returns a number that grows with each record, and by which an import is resumed.
+    /// Returns the item number, or else the line number. It grows with each record, and marks where
+    /// to resume an import.
     pub(super) fn position(self) -> u64 {
         self.item.unwrap_or(self.line)
     }

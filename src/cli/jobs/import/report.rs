@@ -9,7 +9,8 @@ use crate::cli::{output, signals};
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) stored: u64,
-    /// The jobs whose id or unique key was taken. An insert whose response was lost may have stored them.
+    /// The number of jobs whose id or unique key already existed. This includes jobs stored by an
+    /// earlier insert whose response was lost.
     pub(super) duplicates: u64,
     pub(super) skipped: u64,
     /// Every record up to this position is stored or has been reported.

@@ -11,7 +11,7 @@ use std::io::{self, BufRead};
 
 use super::record::{NOT_TEXT, RECORD_BYTES_MAX};
 
-/// Starts a value if files were concatenated.
+/// The byte order mark, which can precede a value in concatenated files.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) fn invalid(line: u64, error: &str) -> io::Error {
@@ -64,7 +64,8 @@ enum State {
 /// Reads the rows that are not blank. A line ends with LF, CRLF or CR.
 pub(super) struct Rows<R> {
     input: io::Bytes<R>,
-    /// The rest of a line whose quote has turned out not to open a value.
+    /// Bytes to parse again, because an earlier quote on their line turned out not to open a quoted
+    /// value.
     unread: VecDeque<u8>,
     /// Whether every row so far is a comment, in which quotes have no meaning.
     is_in_comments: bool,
@@ -109,8 +110,8 @@ impl<R: BufRead> Rows<R> {
         loop {
             row.end = self.line;
             let byte = self.unread.pop_front().map(Ok).or_else(|| self.input.next()).transpose()?;
-            // After a space, a quote that its line does not close is text, such as a ditto mark,
-            // unless the row's writer has quoted an earlier value.
+            // Treat a quote as literal text, such as a ditto mark, if it follows a space and is not
+            // closed on its line. This does not apply if an earlier value of the row was quoted.
             if state == State::Quoted
                 && indent > 0
                 && !row.has_quoted

@@ -1,4 +1,4 @@
-//! Notices the rows of a table that look like totals or units instead of data.
+//! Detects table rows that look like totals or units instead of data.
 //!
 //! These are guesses, and a customer can be called Total. Such a row therefore gets a warning, and is
 //! imported like any other.
@@ -30,7 +30,8 @@ const MISSING: [&str; 10] = ["", "-", "?", "n/a", "na", "nan", "null", "none", "
 #[derive(Clone, Copy, PartialEq)]
 enum Cell {
     Missing,
-    /// A value with digits and no letter but that of an exponent, and its amount if it has one. A date has none.
+    /// A value that has digits and no letters, except in an exponent. Holds the parsed amount,
+    /// which is `None` for a date.
     Number(Option<f64>),
     Text,
 }
@@ -59,7 +60,7 @@ fn amount(value: &str) -> Option<f64> {
     format!("{}.{}", digits(whole), digits(fraction)).parse().ok()
 }
 
-/// What a column has in the rows between the first and the latest one.
+/// Statistics of one column, over the rows between the first and the latest.
 #[derive(Clone, Copy, Default)]
 struct Column {
     numbers: u64,
@@ -95,10 +96,11 @@ type Shape = (u64, Vec<Cell>);
 #[derive(Default)]
 pub(super) struct Suspects {
     first: Option<Shape>,
-    /// The latest row after the first, and whether a value is a label or its only text starts with one.
+    /// The latest row other than the first, and whether it has a label from `LABELS`, either as a
+    /// whole value or at the start of its only text value.
     latest: Option<(Shape, bool)>,
     columns: Vec<Column>,
-    /// The columns of the rows since the last row of totals.
+    /// Column statistics since the last row of totals.
     section: Vec<Column>,
     rows: u64,
     totals: Vec<u64>,
@@ -115,7 +117,8 @@ impl Suspects {
         let is_label = |word: Option<&str>| {
             word.is_some_and(|word| LABELS.contains(&word.trim_end_matches(':')))
         };
-        // `North Total` can be anywhere. `Total Recall` is suspect only in the last row.
+        // A label like `North Total` marks totals in any row. One like `Total Recall` does so only
+        // in the last row.
         let has_label = values.iter().any(|it| is_label(Some(&it.trim().to_lowercase())));
         let is_subtotal =
             has_label && self.section.iter().zip(&cells).any(|(it, cell)| it.is_summed_by(*cell));
@@ -125,7 +128,8 @@ impl Suspects {
         }
         self.section.resize(cells.len(), Column::default());
         self.section.iter_mut().zip(&cells).for_each(|(column, cell)| column.add(*cell));
-        // A footer has no value in any column of numbers. The row above it stays the last one.
+        // Ignore a footer, which has no value in any numeric column, so that the row above it still
+        // counts as the last.
         let mut numeric =
             self.columns.iter().zip(&cells).filter(|(it, _)| it.is_numeric()).peekable();
         if numeric.peek().is_some() && numeric.all(|(_, cell)| *cell == Cell::Missing) {
@@ -167,7 +171,8 @@ impl Suspects {
         }
         let numeric = self.columns.iter().zip(&first).filter(|(column, _)| column.is_numeric());
         let numeric: Vec<Cell> = numeric.map(|(_, cell)| *cell).collect();
-        // The unit of a ratio is 1, but so is the first id.
+        // A `1` may be the unit of a ratio or the first id. Count it as a unit only beside at least
+        // two textual units.
         let texts = numeric.iter().filter(|it| **it == Cell::Text).count();
         let is_unit =
             |cell: &Cell| !matches!(cell, Cell::Number(it) if *it != Some(1.0) || texts < 2);

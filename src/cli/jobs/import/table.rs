@@ -19,15 +19,15 @@ use super::suspects::Suspects;
 /// comma is the most likely to occur within values.
 pub(super) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
 
-/// The delimiter of a table, and the place of its header.
+/// The delimiter of a table, and the position of its header.
 pub(super) struct Layout {
     delimiter: u8,
     header_line: u64,
-    /// Another line that could be the header. The file is refused then.
+    /// Another line that could be the header. If there is one, the file is rejected.
     rival_line: Option<u64>,
     /// A title or comments precede the header.
     has_title: bool,
-    /// The header is taken as such even if its names look like data.
+    /// Whether to accept the header even if its names look like data.
     trusts_header: bool,
     /// The sample has several columns and a row that matches the header, so it is a table whatever the
     /// file's name.
@@ -41,7 +41,7 @@ impl Layout {
         if first_line.contains(&0) {
             return None;
         }
-        // Excel takes the delimiter from such a line.
+        // Honour Excel's `sep=` line, which declares the delimiter.
         let named = match first_line.strip_prefix(b"\"").unwrap_or(first_line) {
             [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter, ..] => Some(*delimiter),
             _ => None,
@@ -81,8 +81,9 @@ impl Layout {
 
 /// Returns the index of the header, and that of another row that could just as well be the header.
 ///
-/// A row with one value could also belong to a single column. It counts as a title if it starts with `#`
-/// or is padded with delimiters. One other such row is a title if a blank line follows.
+/// A row with one value may be a title, or part of a single-column table. It counts as a title if
+/// it starts with `#` or is padded with delimiters. At most one unmarked row also counts as a
+/// title, if a blank line follows it.
 fn find_header(rows: &[Row]) -> (usize, Option<usize>) {
     let follows_blank = |at: usize| rows[at - 1].end + 1 < rows[at].line;
     let first = rows.iter().take_while(|row| is_comment(row)).count();
@@ -184,12 +185,13 @@ fn check_names(names: &[String], trusts_header: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// A `#` without a space can be the name of a column, as in `#,name` or `#id,name`.
+/// Returns `true` if `row` is a comment. A `#` without a space can be a column name, as in `#,name`
+/// or `#id,name`.
 fn is_comment(row: &Row) -> bool {
     row.cells[0].starts_with(b"# ") || row.cells[0] == b"#" && row.filled() == 1
 }
 
-/// Returns a value as the name of a column, which does not depend on spacing or the file's line ends.
+/// Converts a header value to a column name by trimming it and normalizing its line endings.
 fn as_name(value: &str) -> String {
     value.trim_ascii().replace("\r\n", "\n").replace('\r', "\n")
 }

@@ -31,7 +31,7 @@ pub(super) struct Text<R> {
     raw: Vec<u8>,
     decoded: Vec<u8>,
     consumed: usize,
-    /// All text so far with its own line ends, until the format is known.
+    /// A copy of the text so far with its original line endings, kept until the format is known.
     verbatim: Option<Vec<u8>>,
     keeps_line_ends: bool,
     is_after_cr: bool,
@@ -42,7 +42,7 @@ impl<R: Read> Text<R> {
     /// Reads the first bytes to detect the encoding. A byte order mark overrides `declared`.
     pub(super) fn new(mut input: R, declared: Option<&'static Encoding>) -> io::Result<Self> {
         let (mut raw, mut length, mut has_ended) = (vec![0; BUFFER_BYTES], 0, false);
-        // The shortest line with a job has three bytes, and must not wait for more.
+        // Wait for only three bytes, the length of the shortest line that holds a job.
         while length < 3 && !has_ended {
             let more = read(&mut input, &mut raw[length..])?;
             (length, has_ended) = (length + more, more == 0);
@@ -51,7 +51,7 @@ impl<R: Read> Text<R> {
         if let Some((_, error)) = SIGNATURES.iter().find(|(start, _)| head.starts_with(start)) {
             return Err(io::Error::other(*error));
         }
-        // Without a mark, UTF-16 shows in the zero bytes of ASCII characters.
+        // Without a byte order mark, detect UTF-16 by the zero bytes in its ASCII characters.
         let guessed = match head {
             [1..=0x7f, 0, 1..=0xff, ..] => UTF_16LE,
             [0, 1..=0x7f, 0, ..] => UTF_16BE,
@@ -74,13 +74,14 @@ impl<R: Read> Text<R> {
         Ok(text)
     }
 
-    /// Returns a reader of the whole input again, with its own line ends.
+    /// Returns a reader that restarts at the beginning of the input and keeps the original line
+    /// endings.
     pub(super) fn into_verbatim(mut self) -> Self {
         let decoded = self.verbatim.take().unwrap_or_default();
         Self { decoded, consumed: 0, keeps_line_ends: true, ..self }
     }
 
-    /// Returns a reader of the rest of the input, which no longer keeps what it has read.
+    /// Returns a reader of the remaining input that no longer keeps a verbatim copy.
     pub(super) fn into_rest(self) -> Self {
         Self { verbatim: None, ..self }
     }

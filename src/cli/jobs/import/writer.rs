@@ -33,7 +33,8 @@ const BACKOFF: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How long an interrupted import waits for the response to its last request.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
-/// Starts the text of the only [`StoreError::Unusable`] that is caused by a job and not by the database.
+/// The message prefix of the only [`StoreError::Unusable`] that is caused by a job and not by the
+/// database.
 const REJECTED_VALUE: &str = "PostgreSQL rejected a value";
 
 pub(super) struct Writer<'a> {
@@ -115,7 +116,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Holds the jobs that miss a prerequisite, and returns the others.
+    /// Holds back the jobs that have a missing prerequisite, and returns the others.
     async fn hold_unready(&mut self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, Stopped> {
         let mut wanted = HashSet::new();
         for Entry { job, .. } in &mut entries {
@@ -153,7 +154,7 @@ impl Writer<'_> {
     /// Returns those of `ids` that are in the store.
     async fn stored_of(&mut self, ids: &[JobId]) -> Result<HashSet<JobId>, Stopped> {
         let mut stored = HashSet::new();
-        // The response includes the jobs' results.
+        // Look the jobs up in chunks, because the response includes their results.
         for jobs in ids.chunks(PREREQUISITES_PAGE_MAX) {
             let rows = self.call(Lookup { jobs: jobs.to_vec() }).await?;
             let rows = rows.map_err(|error| Stopped::Failed(error.to_string()))?;
@@ -193,7 +194,7 @@ impl Writer<'_> {
         Ok(batch.entries)
     }
 
-    /// Reports the jobs that still miss a prerequisite at the end of the input.
+    /// Reports the jobs whose prerequisites are still missing at the end of the input.
     fn reject_held(&mut self) -> Result<(), Stopped> {
         for (place, id) in self.backlog.first_held(INVALID_MAX)? {
             let error = format!(
@@ -254,7 +255,8 @@ impl Writer<'_> {
                 biased;
                 response = &mut call => response,
                 signal = self.signals.next() => {
-                    // An available store responds soon, and then it is certain what was stored.
+                    // Wait briefly for the response, so that the report can state exactly which
+                    // jobs were stored.
                     self.signal = Some(signal);
                     return match timeout(RESPONSE_LIMIT, call).await {
                         Ok(Ok(response)) => Ok(Ok(response)),
