@@ -78,7 +78,8 @@ async fn refund(Refund(order): Refund, cx: JobContext) -> Result<(), JobError> {
     provider("refunded", order, &cx).await
 }
 
-/// Stands for an external API. A crash can repeat a call, so the job's id is its idempotency key.
+/// Stands in for an external API. A crash can repeat a call, so the job's id is its idempotency
+/// key.
 async fn provider(action: &str, order: u32, cx: &JobContext) -> Result<(), JobError> {
     fs::create_dir_all(format!("{action}-{order}"))?;
     fs::write(format!("{action}-{order}/{}", cx.id()), "")?;

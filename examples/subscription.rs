@@ -52,7 +52,7 @@ async fn renew(job: Subscription, cx: &JobContext) -> Result<(), JobError> {
     cx.continue_with(&Subscription { period: job.period + 1, ..job }).await
 }
 
-/// Stands for a payment provider, which charges once for each idempotency key.
+/// Stands in for a payment provider, which charges once for each idempotency key.
 async fn charge(period: usize, key: String) -> Result<(), JobError> {
     let mut calls = fs::OpenOptions::new().create(true).append(true).open("calls")?;
     Ok(calls.write_all(format!("{key} {period}\n").as_bytes())?)

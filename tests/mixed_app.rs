@@ -1,7 +1,7 @@
 //! A node with flows, actors and timers, for tests/mixed-versions. It compiles against this release and the previous one.
 //!
-//! Usage: `mixed_app NAME URL [SEED]`. It appends its effects to the file `effects`. The file `quiet` ends its calls
-//! and timers, and the file `NAME.stop` shuts it down.
+//! Usage: `mixed_app NAME URL [SEED]`. The node appends its effects to the file `effects`. Create
+//! the file `quiet` to stop its calls and timers, or `NAME.stop` to shut it down.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,7 +18,7 @@ async fn record(line: String) -> Result<(), JobError> {
     Ok(File::options().append(true).open("effects")?.write_all((line + "\n").as_bytes())?)
 }
 
-/// Records a line and its job's id, which tells a repeated attempt from a second job.
+/// Records a line with the job's id, which distinguishes a repeated attempt from a duplicate job.
 #[derive(Serialize, Deserialize)]
 struct Note(String);
 
@@ -36,7 +36,7 @@ impl DurableActor for Counter {
     const NAME: &'static str = "counter";
 }
 
-/// Every message has a label of its own. The reply is the new count.
+/// A message with a unique label, which increments the counter. The reply is the new count.
 #[derive(Serialize, Deserialize)]
 struct Count(String);
 

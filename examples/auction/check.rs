@@ -1,4 +1,4 @@
-//! Plays two browsers, and checks what they receive.
+//! Simulates two browsers, and checks the events that they receive.
 
 use std::net::SocketAddr;
 

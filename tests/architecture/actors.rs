@@ -9,7 +9,7 @@ use meshwork::{Mesh, WiringRecord};
 
 use crate::sources::workspace;
 
-/// The receiver of what a store is asked, whichever it is.
+/// The receiver name for store requests, regardless of the store's type.
 const STORE: &str = "Store";
 
 /// The page with the full tables of messages and shared state.
@@ -38,7 +38,8 @@ fn table<const CELLS: usize>(page: &str, head: &str) -> Vec<[String; CELLS]> {
         .collect()
 }
 
-/// The rows of the actor table, by actor; what has no arbiter of its own is a task.
+/// Returns the rows of the actor table by actor name. Tasks, which have no arbiter of their own,
+/// are listed separately.
 fn rows() -> BTreeMap<String, Row> {
     let mut rows = BTreeMap::new();
     for [actors, arbiter, bound, receives, sends] in table(RUNTIME, "| actor | arbiter |") {
@@ -55,13 +56,13 @@ fn rows() -> BTreeMap<String, Row> {
     rows
 }
 
-/// What each task sends.
+/// Returns the `(message, receiver)` pairs that each task sends.
 fn tasks() -> BTreeMap<String, BTreeSet<(String, String)>> {
     let tasks = table(RUNTIME, "| task | sends |").into_iter();
     tasks.map(|[task, sends]| (task.trim_matches('`').to_owned(), sent(&sends))).collect()
 }
 
-/// The pairs (message, receiver) that a cell of the form "`A`, `B` to X, Y; `C` to Z" names.
+/// Parses a cell such as "`A`, `B` to X, Y; `C` to Z" into `(message, receiver)` pairs.
 fn sent(cell: &str) -> BTreeSet<(String, String)> {
     let mut pairs = BTreeSet::new();
     for part in cell.split("; ") {
@@ -75,7 +76,7 @@ fn sent(cell: &str) -> BTreeSet<(String, String)> {
     pairs
 }
 
-/// Of a node that has everything.
+/// Returns the wiring record of a node with all components enabled.
 pub(crate) async fn recorded() -> WiringRecord {
     #[cfg(target_os = "linux")]
     let directory = tempfile::tempdir().unwrap();
@@ -88,7 +89,7 @@ pub(crate) async fn recorded() -> WiringRecord {
     record
 }
 
-/// Stores that the node of this test does not have.
+/// The store actors that the test's node does not start.
 const DATABASES: [&str; 2] = ["PostgresStore", "SqliteStore"];
 
 #[actix::test]
@@ -156,7 +157,7 @@ async fn the_table_holds_for_passes_without_a_node() {
     let all = ["HeartbeatWriter", "PassSubmitter", "PassWorker", "ResultCollector", "Watchdog"];
     assert_eq!(actors, all);
     let rows = rows.into_iter().map(|(name, mut row)| {
-        // What a node's collector does beside.
+        // The collector only sends messages when it is part of a node.
         if name == "ResultCollector" {
             row.sends.clear();
         }
@@ -176,7 +177,7 @@ fn edges_of(record: &WiringRecord, sender: &str) -> BTreeSet<(String, String)> {
     edges.map(|edge| (edge.message.to_owned(), edge.to.to_owned())).collect()
 }
 
-/// Holds each actor that was started, and each recipient that was handed out, against its row.
+/// Asserts that each recorded actor and recipient matches its row in the table.
 fn agree(record: &WiringRecord, rows: &BTreeMap<String, Row>) {
     let actors: BTreeSet<&str> = record.actors.iter().map(|a| a.name).collect();
     for actor in &record.actors {

@@ -1,10 +1,10 @@
-//! Checks that the front ends leave the requests of operators to `Admin`.
+//! Checks that the front ends perform operators' actions through `Admin`.
 
 use crate::sources::texts;
 
 const FRONT_ENDS: [&str; 4] = ["src/cli/", "src/client/", "src/node/handle/", "src/web/"];
 
-/// The store requests that change something for an operator.
+/// The store requests that implement operators' actions.
 const REQUESTS: [&str; 9] = [
     "Cancel",
     "CancelUnstarted",

@@ -12,7 +12,7 @@ use crate::imports::Imports;
 use crate::report;
 use crate::sources::{Crate, crates};
 
-/// The parts of `sources` that need each other, with the imports that make it so.
+/// Returns each import cycle in `sources`, as its parts and the imports that form it.
 fn circles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, String)>> {
     let imports = Imports::new(sources);
     let mut levels: BTreeMap<&[String], Vec<(usize, usize)>> = BTreeMap::new();
@@ -25,7 +25,7 @@ fn circles(sources: &Crate) -> BTreeMap<BTreeSet<String>, BTreeSet<(String, Stri
     }
     let mut circles = BTreeMap::new();
     for (level, edges) in levels {
-        // The part's name; of the folder's own file, none.
+        // The name of the part that contains a file, or `None` for the folder's own module file.
         let part = |file: usize| sources.files[file].module.get(level.len()).map(String::as_str);
         let mut graph = DiGraphMap::<Option<&str>, ()>::new();
         for &(from, to) in &edges {

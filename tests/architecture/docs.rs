@@ -8,14 +8,15 @@ use serde_json::Value;
 
 use crate::sources::{texts, workspace};
 
-/// A longer page has more than one topic. Pages with a generated part are exempt.
+/// The size above which a page is assumed to cover several topics. Pages with a generated part are
+/// exempt.
 const PAGE_BYTES_MAX: usize = 16_000;
 
 fn manual() -> Vec<(String, String)> {
     texts(&["md"]).into_iter().filter(|(path, _)| path.starts_with("docs/")).collect()
 }
 
-/// The text below the heading that has this anchor.
+/// Returns the section of `page` whose heading has this anchor.
 fn section(page: &str, anchor: &str) -> Option<String> {
     let anchor_of = |section: &str| {
         let heading =

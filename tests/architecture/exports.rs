@@ -6,10 +6,10 @@ use syn::{Attribute, Item, ItemUse, UseTree, Visibility};
 
 use crate::sources::{Crate, SourceFile, crates};
 
-/// The libraries, by the name that a path begins with.
+/// The library crates, keyed by the name that paths use for them.
 pub(crate) struct Libraries(pub(crate) BTreeMap<String, Crate>);
 
-/// A module of one of them.
+/// A module of a library crate.
 #[derive(Clone, Copy)]
 pub(crate) struct Module<'a> {
     pub(crate) library: &'a str,
@@ -28,7 +28,7 @@ impl Libraries {
         Some(Module { library, file })
     }
 
-    /// Follows `path`, as a file writes it, to the module and the name of its item.
+    /// Resolves `path`, as written in the module `from`, to the item's defining module and name.
     pub(crate) fn resolve(
         &self,
         from: Module<'_>,
@@ -51,7 +51,7 @@ impl Libraries {
             return Some((module, name.clone()));
         }
         let mut uses = exports(module.file);
-        // A name alone is another crate.
+        // A path with a single segment re-exports another crate.
         uses.retain(|(as_name, to)| as_name == name && to.len() > 1 || as_name == "*");
         uses.into_iter().find_map(|(as_name, mut path)| {
             if as_name == "*" {
@@ -75,7 +75,7 @@ pub(crate) fn name_of(item: &Item) -> Option<String> {
     Some(ident.to_string())
 }
 
-/// The names that a file makes public of others', and the paths that they stand for; `*` for all.
+/// Returns the name and path of each `pub use` in a file. A glob has the name `*`.
 pub(crate) fn exports(file: &SourceFile) -> Vec<(String, Vec<String>)> {
     exports_where(file, |_| true)
 }

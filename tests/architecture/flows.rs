@@ -17,7 +17,7 @@ fn read(page: &str) -> String {
         .unwrap_or_else(|error| panic!("{page}: {error}"))
 }
 
-/// What stands between a heading and the next of its level or above.
+/// Returns the text from `heading` to the next heading of the same or a higher level.
 fn section<'a>(text: &'a str, heading: &str) -> &'a str {
     let start = text.find(heading).unwrap_or_else(|| panic!("no {heading:?}")) + heading.len();
     let level = heading.chars().take_while(|&char| char == '#').count();
@@ -25,10 +25,10 @@ fn section<'a>(text: &'a str, heading: &str) -> &'a str {
     &text[start..start + ends.min().unwrap_or(text.len() - start)]
 }
 
-/// Every file that a text names, with the item that follows it, if one does.
+/// Returns each source file that `text` cites, and the item name that follows it, if any.
 fn places(text: &str) -> Vec<(&str, Option<&str>)> {
     let spans: Vec<&str> = text.split('`').collect();
-    // Every other piece is between backticks.
+    // The spans at odd indices are between backticks.
     let quoted = (1..spans.len()).step_by(2);
     quoted
         .filter(|&at| [".rs", ".sql"].iter().any(|end| spans[at].ends_with(end)))

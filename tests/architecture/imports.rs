@@ -15,12 +15,12 @@ use crate::sources::{Crate, is_test};
 /// A path of modules and items from the root of the crate.
 type Segments = Vec<String>;
 
-/// What a module's name for something leads to.
+/// The target of a name in a module's scope.
 #[derive(Clone, Debug)]
 enum Named {
     /// An item of this module.
     Item,
-    /// A module below this one.
+    /// A child module.
     Module,
     /// A name that was imported, from elsewhere in the crate.
     Imported(Segments),
@@ -30,16 +30,16 @@ enum Named {
 
 #[derive(Default)]
 struct Scope {
-    /// Its place in [`Crate::files`].
+    /// The index of the module's file in [`Crate::files`].
     file: usize,
     names: BTreeMap<String, Named>,
-    /// Modules whose names are all imported.
+    /// The targets of the module's glob imports.
     globs: Vec<Segments>,
 }
 
-/// The files of one crate, and which of them each needs.
+/// The import graph of one crate's files.
 pub(crate) struct Imports {
-    /// By file, as [`Crate::files`] has them.
+    /// The files that each file imports. All indices refer to [`Crate::files`].
     pub(crate) of: Vec<BTreeSet<usize>>,
 }
 
@@ -63,7 +63,7 @@ impl Imports {
     }
 }
 
-/// Notes the names of a module, and of those written inside it.
+/// Records the scope of a module and of its inline submodules.
 fn declare(scopes: &mut BTreeMap<Segments, Scope>, file: usize, module: &[String], items: &[Item]) {
     let mut scope = Scope { file, ..Scope::default() };
     for item in items {
@@ -110,7 +110,7 @@ fn declare(scopes: &mut BTreeMap<Segments, Scope>, file: usize, module: &[String
     scopes.insert(module.to_vec(), scope);
 }
 
-/// The leaves of a `use` tree: the path, and the name that it gets here; none for a glob.
+/// Collects the path and local name of each leaf of a `use` tree. A glob has no name.
 fn flatten(tree: &UseTree, path: &mut Segments, leaves: &mut Vec<(Segments, Option<String>)>) {
     match tree {
         UseTree::Path(tree) => {
@@ -141,7 +141,7 @@ fn flatten(tree: &UseTree, path: &mut Segments, leaves: &mut Vec<(Segments, Opti
     }
 }
 
-/// The path from the crate's root; none for one that leads to another crate.
+/// Makes `path` relative to the crate root. Returns `None` if it refers to another crate.
 fn absolute(
     module: &[String],
     path: &[String],
@@ -175,7 +175,7 @@ struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    /// Notes the file that a path leads to, if that is in this crate.
+    /// Records the file that defines `path`, if that file is in this crate.
     fn follow(&mut self, path: &[String]) {
         let scope = self.scopes.get(&self.module);
         let is_local = |name: &str| scope.is_some_and(|scope| scope.names.contains_key(name));
@@ -185,7 +185,7 @@ impl Collector<'_> {
         }
     }
 
-    /// The file of the item at `path`; none for a module, which only leads to items.
+    /// Returns the file that defines the item at `path`, or `None` if `path` names a module.
     fn file_of(&self, path: &[String], depth: usize) -> Option<usize> {
         assert!(depth < 32, "re-exports in a circle: {path:?}");
         for (at, name) in path.iter().enumerate() {
@@ -210,7 +210,7 @@ impl Collector<'_> {
         None
     }
 
-    /// Notes the paths in the arguments of a macro, which are not parsed.
+    /// Records the paths in a macro's unparsed arguments.
     fn follow_tokens(&mut self, tokens: TokenStream) {
         let mut path: Segments = Vec::new();
         let mut colons = 0;

@@ -20,8 +20,8 @@ mod sources;
 
 use std::io::Write;
 
-/// Prints a part of the report as a whole, which a passed test shows too: the harness keeps back what
-/// macros print, and nothing else.
+/// Writes `text` directly to stdout, so that it is shown even if the test passes. The test harness
+/// only captures the output of the print macros.
 fn report(text: &str) {
     std::io::stdout().lock().write_all(text.as_bytes()).unwrap();
 }

@@ -21,7 +21,7 @@ use crate::sources::{Crate, SourceFile, is_test, workspace};
 
 const GOLDEN: &str = "tests/golden/public_api.txt";
 
-/// Tokens as one line.
+/// Formats tokens as one line.
 fn line(tokens: &impl ToTokens) -> String {
     let mut text = tokens.to_token_stream().to_string();
     for (spaced, close) in [
@@ -49,7 +49,7 @@ fn line(tokens: &impl ToTokens) -> String {
     text.trim().into()
 }
 
-/// The attributes that are part of what a user may rely on.
+/// Formats the attributes that are part of the public API.
 fn attributes(all: &[Attribute]) -> String {
     let kept = all.iter().filter(|it| {
         ["derive", "non_exhaustive", "must_use"].iter().any(|name| it.path().is_ident(name))
@@ -117,7 +117,7 @@ fn describe(item: &Item) -> Vec<String> {
     }
 }
 
-/// The public methods of a type, and the traits that are written for it, anywhere in its library.
+/// Returns the public methods and trait implementations of a type, from all files of its crate.
 fn implementations(sources: &Crate, name: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for item in sources.files.iter().flat_map(|file| &file.syntax.items) {
@@ -146,7 +146,7 @@ fn implementations(sources: &Crate, name: &str) -> BTreeSet<String> {
     found
 }
 
-/// Every public name of the root crate below `module`, with what is said of it.
+/// Adds every public name under `module` to `api`, with its description.
 fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<String, String>) {
     let mut names: Vec<(String, Vec<String>)> = exports(module.file);
     for item in &module.file.syntax.items {
@@ -156,7 +156,7 @@ fn list(libraries: &Libraries, module: Module<'_>, at: &str, api: &mut BTreeMap<
                 let below = libraries.module("crate", &path).expect("a module has a file");
                 list(libraries, below, &format!("{at}::{}", child.ident), api);
             }
-            // What the prelude shows again is listed by its names alone.
+            // The re-exports of an inline module, such as the prelude, are listed by name only.
             Item::Mod(child) if is_public(&child.vis) => {
                 let path = format!("{at}::{}", child.ident);
                 let names = child.content.as_ref().map(|(_, items)| items.as_slice());
@@ -252,9 +252,10 @@ fn the_root_documents_few_names_and_hides_only_released_ones() {
     }
 }
 
-/// Splits a line of a listing into tokens, without the spellings that make no difference to a caller.
+/// Splits a line of a listing into tokens, omitting syntax that does not affect callers.
 ///
-/// Module paths and trailing commas are dropped. `io::` stays, because it tells `io::Error` from other errors.
+/// Module paths and trailing commas are dropped. `io::` is kept, because it distinguishes
+/// `io::Error` from other errors.
 fn tokens(line: &str) -> Vec<&str> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '\'';
     let (mut tokens, mut rest) = (Vec::<&str>::new(), line.trim());
@@ -307,7 +308,8 @@ fn bracketed<'a>(tokens: &'a [&'a str], [open, close]: [&str; 2]) -> Option<Brac
     Some((&tokens[..start], parts, &tokens[end + 1..]))
 }
 
-/// Returns the facts of a function. Parameter names are left out, because callers cannot use them.
+/// Returns the API facts of a function. Parameter names are omitted, because callers cannot depend
+/// on them.
 fn function_facts(tokens: &[&str]) -> Vec<String> {
     let (head, parameters, tail) =
         bracketed(tokens, ["(", ")"]).expect("a function has parameters");
@@ -325,7 +327,7 @@ fn function_facts(tokens: &[&str]) -> Vec<String> {
     facts
 }
 
-/// Returns the facts of one line of a listing, such that an addition to the line only adds facts.
+/// Splits one line of a listing into API facts, so that extending the line never removes a fact.
 fn line_facts(line: &str) -> Vec<String> {
     let tokens = tokens(line);
     let (mut facts, mut rest, mut is_exhaustive) = (Vec::new(), tokens.as_slice(), true);
@@ -343,7 +345,7 @@ fn line_facts(line: &str) -> Vec<String> {
         facts.push("is not #[non_exhaustive]".into());
     }
     match (rest, bracketed(rest, ["{", "}"])) {
-        // The paragraph's name is the fact. The module that defines the item is private.
+        // Only the item's public name matters, because its defining module is private.
         (["from", ..], _) => {}
         (["fn", ..] | ["async" | "const" | "unsafe", "fn", ..], _) => {
             facts.extend(function_facts(rest));

@@ -9,7 +9,7 @@ use syn::{Item, ItemEnum, ItemMod, ItemStruct, Type, TypePath};
 use crate::actors::recorded;
 use crate::sources::{crates, is_test};
 
-/// Recipients that are not of the wiring: the file, the message, and where it comes from.
+/// Recipients that the wiring does not supply, as `(file, message, origin)`.
 const GIVEN_LATER: [(&str, &str, &str); 5] = [
     ("actors/src/admin/mod.rs", "CancelJobs", "held by the `Mesh` handle, which is not an actor"),
     (
@@ -22,16 +22,17 @@ const GIVEN_LATER: [(&str, &str, &str); 5] = [
     ("actors/src/runtime/subscribers.rs", "S", "from a message of a subscriber"),
 ];
 
-/// What actors share, beside messages.
+/// The types of state that actors share directly instead of through messages.
 const SHARED: [&str; 5] = ["HashRing", "Identity", "LoadCell", "MemberTable", "Metrics"];
 
-/// What the fields of a file's types hold, and the actor that it has.
+/// The actor that a file defines, and the recipients and shared state in the fields of the file's
+/// types.
 #[derive(Default)]
 struct Holder {
     actor: Option<String>,
-    /// Of the recipients.
+    /// The message types of the recipients.
     messages: BTreeSet<String>,
-    /// Of [`SHARED`].
+    /// The [`SHARED`] types that occur in the fields.
     state: BTreeSet<String>,
     in_field: bool,
 }
@@ -90,7 +91,7 @@ impl<'ast> Visit<'ast> for Holder {
     }
 }
 
-/// The innermost of nested types.
+/// A visitor that finds the name of the innermost type argument.
 #[derive(Default)]
 struct Innermost(String);
 

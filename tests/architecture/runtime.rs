@@ -3,7 +3,7 @@
 
 use crate::sources::texts;
 
-/// What is not written in the libraries and the binary, and what is written instead.
+/// Paths that the libraries and the binary must not use, each with its replacement.
 const INSTEAD: [(&str, &str); 9] = [
     ("actix::spawn", "actix_rt::spawn"),
     ("actix::clock", "actix_rt::time"),
@@ -16,7 +16,8 @@ const INSTEAD: [(&str, &str); 9] = [
     ("tokio::runtime", "actix_rt::System"),
 ];
 
-/// What `actix_rt` does not have; and `meshwork status`, which has no actor, so no system.
+/// Tokio paths that are allowed, either because `actix_rt` has no equivalent, or because
+/// `meshwork status` runs without an actix system.
 const MISSING: [&str; 7] = [
     "tokio::signal::windows",
     "tokio::time::timeout_at",

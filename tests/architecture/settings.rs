@@ -9,7 +9,8 @@ use syn::{ImplItem, Item, Type, Visibility};
 
 use crate::sources::texts;
 
-/// Methods of the builder that set nothing which a text could say, or the same as another.
+/// Builder methods without a setting, each with the reason. Either their value cannot be written as
+/// text, or they duplicate another method.
 const NO_SETTINGS: [(&str, &str); 34] = [
     ("data", "a value of the program"),
     ("wire_versions_ahead", "hidden, for upgrade tests"),
@@ -47,7 +48,7 @@ const NO_SETTINGS: [(&str, &str); 34] = [
     ("to_toml", "reads"),
 ];
 
-/// The same of the builder of passes, whose settings are those under `passes`.
+/// Like [`NO_SETTINGS`], but for `PassesBuilder`, whose settings are under `passes`.
 const NO_SETTINGS_OF_PASSES: [(&str, &str); 9] = [
     ("disposable", "of the threads that run the program's closures"),
     ("geometry", "the directory's, which other processes share"),
@@ -87,7 +88,7 @@ fn the_table_of_settings_is_the_list_in_the_code() {
     assert_generated("docs/reference/settings.md", "settings", &table);
 }
 
-/// The public methods of a type.
+/// Returns the public methods of the type named `builder`.
 fn methods(builder: &str) -> BTreeSet<String> {
     let has_impl = |(path, text): &(String, String)| {
         path.starts_with("src/") && text.contains(&format!("impl {builder} "))
@@ -114,7 +115,7 @@ fn methods(builder: &str) -> BTreeSet<String> {
 #[test]
 fn each_method_of_the_builder_is_a_setting_or_says_why_not() {
     let settings = Setting::all().iter().map(method);
-    // The same options, for one of the tenants.
+    // `tenant` sets the same options as `tenants`, but for a single tenant.
     let named = settings.chain(["tenant"]).chain(NO_SETTINGS.map(|(method, _)| method));
     let named: BTreeSet<String> = named.map(Into::into).collect();
     assert_eq!(
@@ -136,7 +137,7 @@ fn each_method_of_the_builder_of_passes_is_a_setting_or_says_why_not() {
     );
 }
 
-/// The least and the greatest value of a setting that is a number or a time.
+/// Returns the minimum and maximum of a number or duration setting.
 fn ends(setting: &Setting) -> Vec<String> {
     match setting.range().split(' ').collect::<Vec<_>>()[..] {
         [least, "to", greatest] => vec![least.into(), greatest.into()],

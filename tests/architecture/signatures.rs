@@ -117,7 +117,8 @@ fn page_of(item: &Item) -> Option<String> {
     of.path.segments.last().filter(|_| is_shown).map(|last| last.ident.to_string())
 }
 
-/// Returns our types in the documented signatures of a module, each with the place that uses it.
+/// Returns our types in the documented signatures of a module, each with the item and file that use
+/// it.
 fn used_types(
     libraries: &Libraries,
     module: Module<'_>,

@@ -7,24 +7,24 @@ use std::path::{Path, PathBuf};
 use syn::{Attribute, Item};
 use walkdir::WalkDir;
 
-/// The crates whose modules are looked at, by the file that each starts from.
+/// The root file of each crate that is checked.
 const ROOTS: [&str; 4] = ["protocol/src/lib.rs", "actors/src/lib.rs", "src/lib.rs", "src/main.rs"];
 
-/// The modules of one crate, without those of its tests.
+/// The modules of one crate, excluding test modules.
 pub(crate) struct Crate {
     pub(crate) files: Vec<SourceFile>,
 }
 
-/// A file of Rust, which is one module and those that are written inside it.
+/// A Rust source file, which contains one module and its inline submodules.
 pub(crate) struct SourceFile {
-    /// From the root of the workspace.
+    /// The file path, relative to the workspace root.
     pub(crate) path: String,
-    /// From the root of its crate.
+    /// The module path, relative to the crate root.
     pub(crate) module: Vec<String>,
     pub(crate) syntax: syn::File,
 }
 
-/// Every crate of the workspace.
+/// Parses every crate in [`ROOTS`].
 pub(crate) fn crates() -> Vec<Crate> {
     ROOTS.iter().map(|root| read_crate(root)).collect()
 }
@@ -64,7 +64,7 @@ fn read_module(path: &Path, module: &[String], files: &mut Vec<SourceFile>) {
     }
 }
 
-/// Whether an item is there for tests alone.
+/// Returns whether the attributes restrict an item to test builds.
 pub(crate) fn is_test(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let syn::Meta::List(list) = &attribute.meta else { return false };
@@ -73,7 +73,8 @@ pub(crate) fn is_test(attributes: &[Attribute]) -> bool {
     })
 }
 
-/// Every text under version control's eye that ends as asked, by its path from the workspace's root.
+/// Returns the workspace-relative path and the contents of each file with one of these extensions.
+/// Skips hidden files and `target`.
 pub(crate) fn texts(endings: &[&str]) -> Vec<(String, String)> {
     let kept = |entry: &walkdir::DirEntry| {
         let name = entry.file_name().to_string_lossy();

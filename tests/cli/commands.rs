@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use meshwork_test_support::cli::place::{Node, Place};
 
-/// A node that runs this script for the kind `it`.
+/// A node that runs a script for jobs of the kind `it`.
 struct Script {
     node: Node,
     place: Place,
@@ -14,7 +14,8 @@ impl Script {
     fn new(text: &str, flags: &str) -> Self {
         let place = Place::new();
         std::fs::write(place.0.path().join("text"), text).unwrap();
-        // By another process: a file that a fork of this one has open for writing cannot be run.
+        // Let another process write the executable. Otherwise a concurrent fork of this process
+        // could keep it open for writing, which prevents running it.
         place.run(0, "install text script");
         Self { node: place.node(&format!("--run it=./script {flags}")), place }
     }
@@ -33,7 +34,8 @@ impl Script {
     }
 }
 
-/// Holds when the process whose number is in the file `pid` has ended. A system may lack `/proc` or `ps`.
+/// A shell command that succeeds once the process named in the file `pid` has exited. It checks
+/// both `/proc` and `ps`, because a system may lack either.
 const GONE: &str = "test -s pid && ! grep -s 'State:.[^Z]' /proc/$(cat pid)/status \
                     && ! ps -o stat= -p $(cat pid) | grep -v Z";
 const HANGS: &str = "#!/bin/sh\ntrap '' TERM\nsleep 100 & echo $! >pid\nwait";
@@ -189,7 +191,8 @@ fn a_flood_of_stdout_ends_the_job_and_of_stderr_the_end_is_kept() {
 #[cfg(target_os = "linux")]
 #[test]
 fn one_that_forks_and_leaves_holds_nobody_up() {
-    // It reads no arguments; one child stays in its group, and one leaves it with the pipes.
+    // The script never reads its arguments. One child stays in the process group, and the other
+    // leaves the group but keeps the pipes open.
     let text = "#!/bin/sh\nsleep 100 & echo $! >pid\nsetsid sh -c 'echo $$ >left; exec sleep 100' &\n\
                 until [ -s left ]; do sleep 0.01; done\necho 7";
     let script = Script::new(text, "");

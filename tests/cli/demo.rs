@@ -1,4 +1,4 @@
-//! Tests the demo, both as a person and as a program would run it.
+//! Tests the demo's human-readable and JSON modes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,14 +14,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The binary, with a folder of its own for temporary files.
+/// Returns a command that runs the binary with its temporary files in `temp`.
 fn meshwork(temp: &Path) -> Command {
     let mut command = program::meshwork();
     command.env("TMPDIR", temp).env_remove("RUST_LOG").stdin(Stdio::null());
     command
 }
 
-/// A folder of files of many sizes.
+/// Creates a folder with `count` files of different sizes.
 fn files(count: usize) -> tempfile::TempDir {
     let dir = temp();
     fs::create_dir(dir.path().join("sub")).expect("a folder");
@@ -36,7 +36,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The result of a `--json` run, which is all that is on stdout.
+/// Parses the report of a `--json` run, and asserts that stdout contains nothing else.
 fn report(output: &Output) -> Value {
     let stdout = text(&output.stdout);
     assert_eq!(stdout.lines().count(), 1, "{stdout}\n{}", text(&output.stderr));
@@ -180,7 +180,7 @@ fn a_small_tenants_waits_are_told_alone_and_beside_a_flood() {
         }
     }
     assert!(tenants["ratio_median"].is_f64() && tenants["ratio_p99"].is_f64(), "{report}");
-    // A tenant without turns of its own would wait as long as the flood does.
+    // Without round-robin between tenants, the small tenant would wait as long as the large one.
     let median = |part: &str| tenants[part]["outcome_ms_median"].as_f64();
     assert!(median("small_beside") < median("large").map(|ms| ms / 2.0), "{report}");
     assert!(stderr.contains("small, beside large "), "{stderr}");
@@ -221,7 +221,7 @@ fn without_stealing_nothing_is_stolen() {
 #[cfg(target_os = "linux")]
 fn an_unreadable_file_fails_its_job_with_the_reason_and_the_rest_is_verified() {
     let temp = temp();
-    // A regular file that can be opened by its owner, and not read from its start.
+    // `/proc/self/mem` is a regular file that can be opened, but reading at offset 0 fails.
     let output = meshwork(temp.path())
         .args(["demo", "--headless", "--json", "--nodes", "1", "--no-latency", "/proc/self/mem"])
         .output()
@@ -297,7 +297,7 @@ fn what_cannot_be_done_is_said_with_the_flag() {
     assert_eq!(fs::read(&letter).expect("it is there"), "Dear database, ".repeat(100).as_bytes());
 }
 
-/// A run that is in the middle of its work.
+/// A demo run that is still in progress.
 struct MidRun {
     parent: Child,
     stderr: BufReader<std::process::ChildStderr>,
@@ -328,7 +328,7 @@ impl MidRun {
         kill_process(pid, signal).expect("the parent is there");
     }
 
-    /// A connection to each node: it ends when the node does.
+    /// Opens a connection to each node, which closes when that node exits.
     fn connections(&self) -> Vec<UnixStream> {
         let connect = |name| UnixStream::connect(self.folder.join(name));
         ["us-east-1.sock", "us-west-2.sock"]
@@ -341,7 +341,7 @@ impl MidRun {
 fn assert_ended(connections: Vec<UnixStream>) {
     for mut connection in connections {
         let mut rest = Vec::new();
-        // A reset is an end too.
+        // A connection reset also means that the node has exited.
         let _ = connection.read_to_end(&mut rest);
         assert!(rest.is_empty());
     }

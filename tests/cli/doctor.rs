@@ -23,7 +23,7 @@ fn it_makes_nothing_and_names_what_the_machine_lacks() {
     place.says(1, &format!("{DOCTOR} --db /dev/null"), "ERROR    store");
     place.says(0, &format!("XDG_RUNTIME_DIR=/no/such {DOCTOR}"), "set XDG_RUNTIME_DIR");
 
-    // A database that is nobody's yet stays so.
+    // `doctor` must not assign an empty database to a mesh.
     let empty = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
     empty.execute_batch("PRAGMA journal_mode = wal").unwrap();
     place.says(0, &format!("{DOCTOR} --mesh misspelled"), "no database exists yet");

@@ -144,7 +144,8 @@ fn quoted_csv_values_are_unchanged() {
     let parts = ["", "a", " ", "\t", "\r", "\n", "\"", ",", ";", "\u{feff}", "é"];
     let pairs = parts.iter().flat_map(|a| parts.map(|b| format!("{a}{b}")));
     let mut values: Vec<String> = pairs.flat_map(|it| [format!("x{it}y"), it]).collect();
-    // These cross the reader's buffers, beyond the lines from which the format is detected.
+    // These values span the reader's buffer boundaries, and come after the lines used for format
+    // detection.
     values.extend((0..4).map(|n| "x".repeat(n) + &"\r\n".repeat(120_000)));
     let expected: Vec<_> =
         values.iter().map(|it| json!({ "a": it, "b": it }).to_string()).collect();

@@ -229,7 +229,7 @@ fn a_file_of_jobs_is_stored_once_and_its_bad_lines_are_named() {
     let job = |n: u32| format!("{{\"id\":\"019b2a5e-3c1f-7000-8000-{n:012}\",\"arguments\":{n}}}");
     let mut text: String = (0..2_500).map(|n| job(n) + "\n").collect();
     text.push_str("\nnot a job\n{\"handler\":\"two words\"}\n");
-    // The last line has no end.
+    // The last line has no trailing newline.
     text.push_str("{\"handler\":\"other\",\"id\":\"019b2a5e-3c1f-7000-8000-999999999999\"}");
     fs::write(temp.join("jobs.ndjson"), text).expect("a file");
     let enqueue = ["enqueue", "resize", "--from", "jobs.ndjson"];
@@ -309,7 +309,7 @@ fn who_is_interrupted_is_told_what_is_stored() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("it runs");
-    // What has come is stored, though the rest of a line may follow.
+    // Complete lines are stored without waiting for the rest of a partial line.
     let mut stdin = enqueue.stdin.take().expect("stdin is piped");
     stdin.write_all(b"{}\n{}\n{}\n{\"key\"").expect("it reads");
     while ids(temp, &[]).len() < 3 {}
@@ -319,11 +319,12 @@ fn who_is_interrupted_is_told_what_is_stored() {
     assert_eq!(stderr, "error: interrupted; resume after line 3\n");
 }
 
-/// An import of three jobs into a store that refuses them, and what it says of that.
+/// Starts importing three jobs into a store that rejects them. Returns the process, its stderr and
+/// the first line of stderr.
 fn import_without_a_store(temp: &Path) -> (Child, BufReader<ChildStderr>, String) {
     fs::write(temp.join("jobs.ndjson"), "{}\n{}\n{}\n").expect("a file");
     let mut enqueue = meshwork(temp, &["enqueue", "resize", "--from", "jobs.ndjson"])
-        // The store has a log of its own, once a second.
+        // The store would otherwise log its own message once per second.
         .env("RUST_LOG", "off")
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

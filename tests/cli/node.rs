@@ -22,15 +22,15 @@ fn temp() -> tempfile::TempDir {
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_meshwork");
 
-/// The binary, whose runtime folder and database are in `temp`.
+/// Returns a command that runs the binary with its runtime folder and database in `temp`.
 fn meshwork(temp: &Path, args: &[&str]) -> Command {
     command(PROGRAM, temp, args)
 }
 
-/// A program that may start the binary.
+/// Returns a command that runs `program`, which is the binary or a wrapper that starts it.
 fn command(program: &str, temp: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
-    // Those of tests are no settings of a node.
+    // The tests' own `MESHWORK_*` variables are not node settings.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("MESHWORK_") {
             command.env_remove(name);
@@ -80,7 +80,8 @@ impl Node {
         Self { process, stdout, gossip, socket }
     }
 
-    /// Reads what the node prints, up to a line that begins so; one that is silent for a minute is killed.
+    /// Returns the node's next output line that starts with `start`. Kills the node if no such line
+    /// arrives within a minute.
     fn says(&mut self, start: &str) -> String {
         let (pid, (_said, waits)) = (Pid::from_child(&self.process), mpsc::channel::<()>());
         std::thread::spawn(move || {
@@ -92,7 +93,7 @@ impl Node {
         lines.find(|line| line.starts_with(start)).expect("the node says it")
     }
 
-    /// Sends a signal and returns the exit status and what the node said after it.
+    /// Sends a signal, and returns the node's exit status and remaining output.
     fn stop(mut self, signal: Signal) -> (Option<i32>, String) {
         kill_process(Pid::from_child(&self.process), signal).expect("the node is there");
         let mut said = String::new();
@@ -101,7 +102,7 @@ impl Node {
     }
 }
 
-/// Asks by the socket, line by line.
+/// A client for the line-based protocol of a node's Unix socket.
 struct Client {
     writer: UnixStream,
     reader: BufReader<UnixStream>,
@@ -240,10 +241,10 @@ fn nodes_join_by_a_seed_and_an_interrupt_announces_the_leave() {
 fn a_node_under_nohup_outlives_its_terminal() {
     let temp = temp();
     let args = [PROGRAM, "node", "--id", "a", "--bind", "127.0.0.1:0"];
-    // From a terminal, nohup would lead the log to stdout.
+    // If stderr were a terminal, nohup would redirect the log to stdout.
     let node = Node::of(command("nohup", temp.path(), &args).stderr(Stdio::null()));
     kill_process(Pid::from_child(&node.process), Signal::HUP).expect("the node is there");
-    // Were the first one taken, this would be the second, which stops it at once.
+    // If the node had handled SIGHUP, this second signal would stop it without draining.
     let (code, said) = node.stop(Signal::TERM);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("left the mesh: all running jobs finished"), "{said}");
@@ -281,7 +282,8 @@ fn a_name_or_a_port_in_use_is_told() {
         assert_eq!(output.status.code(), Some(1), "{args:?}: {stderr}");
         assert!(stderr.contains(says), "{args:?}: {stderr}");
     };
-    // By the socket, by the shared database. One of another database is of another mesh.
+    // A duplicate id is detected through the socket or the shared database. A node with another
+    // database belongs to another mesh.
     refused(&["--id", "a"], "--socket: a running node answers at ");
     let other = ["--id", "a", "--bind", "127.0.0.1:0", "--socket", "other.sock"];
     refused(&other, "node id `a` is in use: the node at 127.0.0.1:");
@@ -299,7 +301,7 @@ fn a_name_or_a_port_in_use_is_told() {
 #[test]
 fn idle_connections_and_silent_sockets_keep_nobody_from_looking() {
     let temp = temp();
-    // A name that makes too long a socket's path, and a seed that is the node itself.
+    // The name is too long for a socket path, and the node is its own seed.
     let name = "ü".repeat(30);
     let address = meshwork_test_support::ports::reserved().to_string();
     let log = temp.path().join("log");

@@ -20,14 +20,15 @@ fn meshwork(args: &[&str]) -> Command {
     command
 }
 
-/// The exit status, stdout and stderr.
+/// Runs `meshwork passes`, and returns its exit status, stdout and stderr.
 fn run(args: &[&str]) -> (Option<i32>, String, String) {
     let output = meshwork(args).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
-/// A worker that runs `echo`, and `hold` until it is let go; and a client.
+/// A client and a worker. The worker has the closures `echo` and `hold`, and `hold` blocks until
+/// `go` receives a message.
 struct Live {
     _worker: WorkerThread,
     client: PassClient,
@@ -150,7 +151,7 @@ fn a_watcher_sees_passes_go_by_and_the_directory_go() {
         assert!(rates.iter().any(|said| said[rate].as_f64() > Some(0.0)), "{rates:?}");
     }
     drop(live);
-    // In one step, so that the watcher cannot find the directory empty.
+    // Remove the directory atomically, so that the watcher never sees it empty.
     fs::rename(&directory, format!("{directory}.removed")).unwrap();
     while next().is_some() {}
     let output = watch.wait_with_output().unwrap();

@@ -1,4 +1,4 @@
-//! `meshwork schedules`, and schedules in the settings file.
+//! Tests `meshwork schedules`, and schedules in the settings file.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ fn restart_across_a_tick_logs_the_skipped_tick() {
     let settings = "[schedule.yearly]\ncron = \"0 0 1 1 *\"\nhandler = \"digest\"";
     fs::write(place.0.path().join("node.toml"), settings).unwrap();
     drop(place.node("--config node.toml"));
-    // As if the node had last run in November 2023.
+    // Pretend that the node last ran in November 2023.
     let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1700000000000)";
     let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
     assert_eq!(file.execute(rewind, []), Ok(1));
@@ -32,7 +32,7 @@ fn commands_get_their_tick_in_a_zone_that_the_system_lacks() {
     place.run(0, "mkdir zones && printf TZif >zones/UTC && meshwork migrate");
     let add = "meshwork schedules add leap '0 0 29 2 *' note --zone Asia/Tokyo --catch-up all";
     place.run(0, &format!("TZDIR=$PWD/zones {add} && meshwork enqueue note"));
-    // As if no node had run since 2019.
+    // Pretend that no node has run since 2019.
     let rewind = "UPDATE schedules SET record = json_set(record, '$.cursor_ms', 1560000000000)";
     let file = rusqlite::Connection::open(place.0.path().join("meshwork.db")).unwrap();
     assert_eq!(file.execute(rewind, []), Ok(1));

@@ -1,4 +1,4 @@
-//! How `meshwork node` is configured: by a file, the environment and flags.
+//! Tests the configuration of `meshwork node` by a file, the environment and flags.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use meshwork_test_support::program;
 
-/// All settings of a node, none of them as by default.
+/// A settings file that lists every setting, with non-default values.
 const ALL: &str = r#"id = "worker-1"
 mesh_name = "ours"
 store = "jobs.db"
@@ -94,7 +94,8 @@ fn meshwork(temp: &Path, args: &[&str], variables: &[(&str, &str)]) -> Command {
     command
 }
 
-/// What it prints on stdout, or on stderr with its exit status.
+/// Runs `meshwork node --print-config`. Returns stdout on success, and otherwise the exit status
+/// followed by stderr.
 fn print_config(temp: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<String, String> {
     let args = [args, &["--print-config"]].concat();
     let output = meshwork(temp, &args, variables).output().expect("the binary runs");
@@ -115,7 +116,7 @@ fn a_file_with_all_settings_starts_a_node_and_is_printed_as_it_was() {
     // The file turns `auto_migrate` off.
     let migrate = program::meshwork().args(["migrate", "--db=jobs.db"]).current_dir(&temp).output();
     assert!(migrate.expect("the binary runs").status.success());
-    // The seeds are not there: the start waits for them, and goes on without.
+    // The seeds are unreachable, so the node waits for them and then starts alone.
     let mut node = meshwork(temp.path(), &[], &[("MESHWORK_CONFIG", "node.toml")])
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -141,7 +142,7 @@ fn flags_count_more_than_the_environment_and_that_more_than_the_file() {
         ("MESHWORK_BUFFER", "12"),
         ("MESHWORK_SEEDS", "variable:1, variable:2"),
         ("MESHWORK_SWIM_SYNC_INTERVAL", "12s"),
-        // A platform's own, for a service that is called so.
+        // Variables that a container platform sets for a service named `meshwork`.
         ("MESHWORK_PORT", "tcp://10.0.0.1:7946"),
         ("MESHWORK_SERVICE_HOST", "10.0.0.1"),
         ("MESHWORK_GOSSIP_PORT_7946_TCP_ADDR", "10.0.0.1"),
@@ -252,7 +253,7 @@ fn a_wrong_variable_or_flag_is_named() {
         let said = print_config(temp.path(), &["--id", "a", flag, value], &[]);
         assert_eq!(said, Err(format!("2error: {flag}: {says}\n")));
     }
-    // What only two settings together are wrong in.
+    // These two settings are only invalid in combination.
     let said =
         print_config(temp.path(), &["--id", "a", "--buffer", "4", "--steal-threshold", "5"], &[]);
     assert_eq!(said, Err("1error: --steal-threshold is 5, must be 0 to 4\n".into()));
@@ -316,7 +317,7 @@ fn the_databases_password_is_in_no_output() {
             assert!(error.starts_with("2error: "), "{error}");
             assert!(!error.contains("secret"), "{error}");
         }
-        // Also where it stands in the place of the command.
+        // The password is also hidden if the URL is given instead of a subcommand.
         for args in [&["jobs", "--db", wrong][..], &[wrong], &["jobs"]] {
             let mut command = program::meshwork();
             let output =

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use meshwork_test_support::program;
 use serde_json::Value;
 
-/// The exit status, stdout and stderr.
+/// Runs `meshwork sim`, and returns its exit status, stdout and stderr.
 fn sim(args: &[&str]) -> (Option<i32>, String, String) {
     let mut command = program::meshwork();
     let output = command.arg("sim").args(args).env_remove("RUST_LOG").stdin(Stdio::null()).output();

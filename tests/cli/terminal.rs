@@ -3,7 +3,7 @@
 use meshwork_test_support::cli::place::Place;
 use meshwork_test_support::skip;
 
-/// Returns true, and reports a skip, if a program that nearly every Linux system has is missing.
+/// Returns `true` and reports the test as skipped if `program` is not installed.
 #[track_caller]
 fn lacks(program: &str) -> bool {
     let is_missing = std::process::Command::new(program).arg("--version").output().is_err();

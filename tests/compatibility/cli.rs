@@ -1,10 +1,11 @@
-//! The commands of the binary, their flags, and the values that the flags accept.
+//! Checks the compatibility of the binary's commands, their flags, and the values that the flags
+//! accept.
 //!
 //! The facts come from the Bash completion script, which lists hidden flags too and contains no help text.
 
 use meshwork_test_support::released::{Facts, Sandbox, assert_none_missing};
 
-/// Ends the fact about a flag that takes a value.
+/// The suffix of a fact that describes a flag with a value.
 const VALUE: &str = "<value>";
 
 fn completed(script: &str) -> Facts {
@@ -35,7 +36,8 @@ fn completed(script: &str) -> Facts {
     facts
 }
 
-/// Returns whether the parser accepts a fact. The script omits hidden aliases, which still count.
+/// Returns whether the parser accepts the command or flag that `fact` describes. This finds hidden
+/// aliases, which the completion script omits.
 fn is_accepted(sandbox: &Sandbox, fact: &str) -> bool {
     let mut args: Vec<_> = fact.split(' ').skip(1).filter(|word| *word != VALUE).collect();
     // The command never runs, even if a flag takes the first `--help` as its value.
@@ -53,7 +55,7 @@ fn released_commands_and_flags_exist() {
     let sandbox = Sandbox::default();
     let script = sandbox.run(&["completions", "bash"]).stdout;
     let mut facts = completed(&String::from_utf8(script).unwrap());
-    // These values have a parser of their own, so they are not completed.
+    // These values have a custom parser, so the completion script omits them.
     let states =
         ["scheduled", "queued", "claimed", "running", "succeeded", "failed", "dead", "cancelled"];
     for command in ["jobs", "prune"] {

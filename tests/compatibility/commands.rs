@@ -1,4 +1,4 @@
-//! The JSON that the commands read and print without a running node.
+//! Checks the compatibility of the JSON that commands read and print without a running node.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -82,7 +82,7 @@ fn released_json_of_the_demo_exists() {
     let sandbox = Sandbox::default();
     let files = sandbox.path("files");
     fs::create_dir(&files).unwrap();
-    // Only a name that is not UTF-8 makes a row of `--out` have `path_bytes`.
+    // A row of `--out` only has `path_bytes` if the file name is not valid UTF-8.
     fs::write(files.join(OsStr::from_bytes(b"\xff")), "text\n").unwrap();
     let report = sandbox.json(&[
         "demo",

@@ -1,5 +1,5 @@
-//! The JSON of a running node: its control socket, `meshwork status` and its log. Also the environment
-//! that the node gives to the commands of `--run`.
+//! Checks the compatibility of a running node's JSON: its control socket, `meshwork status` and its
+//! log. Also checks the environment that the node passes to `--run` commands.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! The cargo features of the `meshwork` crate, and the features that each one enables.
+//! Checks the compatibility of the `meshwork` crate's cargo features, and of the features that each
+//! one enables.
 
 use std::process::Command;
 

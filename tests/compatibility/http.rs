@@ -1,4 +1,5 @@
-//! The HTTP routes of a node and of the demo, their query parameters, and the keys of their JSON.
+//! Checks the compatibility of the HTTP routes of a node and of the demo, including query
+//! parameters and JSON keys.
 
 use std::fs;
 

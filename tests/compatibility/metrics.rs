@@ -1,4 +1,5 @@
-//! The metrics of a node: the name and type of each family, and the name and labels of each series.
+//! Checks the compatibility of a node's metrics: the name and type of each metric family, and the
+//! name and labels of each series.
 //!
 //! The manual's list of metrics is generated here too, because it needs the same running mesh.
 

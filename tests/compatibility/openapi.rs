@@ -1,5 +1,5 @@
-//! The routes, parameters, statuses and JSON keys of the HTTP API. `tests/system/api` checks that the
-//! server does what its OpenAPI file says.
+//! Checks the compatibility of the HTTP API's routes, parameters, statuses and JSON keys.
+//! `tests/system/api` checks that the server conforms to its OpenAPI file.
 
 use std::fs;
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::commands::job;
 
-/// Turns a hang into a failure. It is far longer than any answer takes.
+/// A read timeout that turns a hang into a failure. It is far longer than any response takes.
 const READ_LIMIT: Duration = Duration::from_secs(120);
 
 /// Node `a` serves HTTP, and has run job 1, which succeeded, and job 2, which is dead.

@@ -1,11 +1,11 @@
-//! The settings of a node, by key, environment variable and flag.
+//! Checks the compatibility of each setting's key, environment variable and flag.
 
 use std::fs;
 
 use meshwork::{Mesh, Setting};
 use meshwork_test_support::released::{Facts, Sandbox, assert_nothing_removed};
 
-/// The values of the settings that take one of a few words.
+/// The keywords that settings accept as values.
 const WORDS: [(&str, &[&str]); 7] = [
     ("durability", &["full", "normal"]),
     ("encryption", &["accept", "send", "require"]),

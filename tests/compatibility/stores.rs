@@ -1,4 +1,5 @@
-//! Opens a copy of each released SQLite store, compares its jobs with the listing, and runs the open ones.
+//! Opens a copy of each released SQLite store, compares its jobs with the listing, and runs the
+//! unfinished ones.
 //!
 //! The PostgreSQL store gets the same checks in `tests/system`.
 
@@ -70,7 +71,8 @@ async fn actors_of_sqlite_8_keep_their_states_timers_and_message_ids() {
     let copy = folder.path().join("jobs.db");
     fs::write(&copy, fs::read(store_file("sqlite-8.db")).unwrap()).unwrap();
     add_actor(&rusqlite::Connection::open(&copy).unwrap());
-    // This wall clock is behind the file's, so the steady clock continues at its last reading.
+    // This wall clock is behind the time stored in the file, so the monotonic clock resumes from
+    // its last stored value.
     let options = SqliteOptions { clock: TestClock::new().source(), ..SqliteOptions::default() };
     let (store, arbiter) = start_sqlite(&copy, &options);
     let [a] = register(&store, ["a"]).await;

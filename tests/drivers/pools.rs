@@ -1,4 +1,5 @@
-//! A graceful stop breaks no pooled connection that is in use, whichever side has opened it.
+//! Tests that a graceful shutdown breaks no pooled connection that is in use, whether a job or the
+//! application opened it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -16,7 +17,7 @@ use tokio::sync::Notify;
 
 use crate::shop::Double;
 
-/// Two pools with one connection each, which the first user opens.
+/// A database pool and an HTTP pool. Each has one connection, which is opened on first use.
 struct Pools {
     database: PgPool,
     http: reqwest::Client,
@@ -65,7 +66,7 @@ impl Pools {
         .await;
         self.in_use.notify_one();
         stop.await;
-        // Gives a runtime that is ending the time to close its connections.
+        // Give a stopping runtime time to close its connections.
         tokio::time::sleep(Duration::from_millis(100)).await;
         self.finish_response.send(()).unwrap();
         assert_eq!(response.unwrap().text().await.unwrap(), "ok");
@@ -83,7 +84,8 @@ async fn entered_requests_leave_their_connections_to_an_awaited_job() {
     stop_during_a_job(true).await;
 }
 
-/// If the job is awaited, the server stops first, and only `AppRuntime::enter` keeps the connections.
+/// Stops the service while a job uses pooled connections. If the job is awaited, the server stops
+/// first, and the connections only survive because of `AppRuntime::enter`.
 async fn stop_during_a_job(is_awaited: bool) {
     async fn hold(_: Double, pools: Data<Arc<Pools>>, cx: JobContext) -> Result<u64, JobError> {
         pools.use_across(cx.shutting_down()).await;

@@ -1,4 +1,4 @@
-//! The application that each driver's test plays.
+//! The sample application that each driver's test uses.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use meshwork::Place;
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// The application's migration. Its table has the name that a store has in a file of its own.
+/// The application's migration. Its table is named `jobs`, like the store's table in a dedicated
+/// file.
 pub const MIGRATION: &str = "CREATE TABLE jobs (title TEXT)";
 pub const WRITE: &str = "INSERT INTO jobs VALUES ('plumber')";
 pub const COUNT: &str = "SELECT count(*) FROM jobs";
@@ -23,7 +24,7 @@ async fn double(Double(n): Double) -> Result<u64, JobError> {
     Ok(n * 2)
 }
 
-/// Starts a node that polls too rarely to find a job that way.
+/// Starts a node whose poll interval is so long that it cannot find jobs by polling.
 pub async fn start(store: Store) -> Mesh {
     let node = Mesh::builder("a").store(store).poll_interval(Duration::from_secs(3_600));
     node.job(double).start().await.unwrap()

@@ -1,4 +1,4 @@
-//! Diesel, in a file that the node created first.
+//! Tests Diesel, with a file that the node created first.
 
 use diesel::connection::SimpleConnection;
 use diesel::prelude::*;

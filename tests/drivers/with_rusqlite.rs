@@ -1,4 +1,4 @@
-//! rusqlite, in a file that the application created first.
+//! Tests rusqlite, with a file that the application created first.
 
 use meshwork::prelude::*;
 use meshwork::sql::SqliteStatement;
@@ -23,7 +23,8 @@ async fn only_committed_jobs_run() {
         tx.execute(batch.sql(), [parameter]).unwrap();
         if commits { tx.commit() } else { tx.rollback() }.unwrap();
     }
-    // Awaiting a ticket would prompt the node. It must also find the jobs by itself.
+    // Do not await a ticket yet, because that would wake the node. The node must find the jobs by
+    // itself.
     let read = |sql| file.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
     let succeeded = "SELECT count(*) FROM meshwork_job WHERE state = 'succeeded'";
     let wait = async {

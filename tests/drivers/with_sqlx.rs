@@ -1,4 +1,4 @@
-//! sqlx, with both databases.
+//! Tests sqlx, with SQLite and PostgreSQL.
 
 use meshwork::prelude::*;
 use meshwork::sql::sqlx::{Error, enqueue, enqueue_in_schema};
@@ -28,7 +28,7 @@ async fn only_committed_jobs_run_with_sqlite() {
 
     let (batch, places) = shop::batch();
     let mut tx = pool.begin_with("BEGIN IMMEDIATE").await.unwrap();
-    // As a task, which requires the future to be `Send`.
+    // Spawn a task, to check that the future is `Send`.
     let commit = tokio::spawn(async move {
         sqlx::query(WRITE).execute(&mut *tx).await.unwrap();
         let tickets = enqueue(&mut *tx, batch).await.unwrap();

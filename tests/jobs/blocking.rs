@@ -29,7 +29,7 @@ job!(Meets, "meets", String);
 job!(Unlucky, "unlucky", ());
 job!(Nap, "nap", ());
 
-/// Keeps its thread until the test drops the sender.
+/// Blocks its thread until the test drops the sender.
 async fn stuck(_: Stuck, held: Data<Mutex<Receiver<()>>>) -> Result<(), JobError> {
     assert!(held.lock().unwrap().recv().is_err());
     Ok(())
@@ -51,15 +51,16 @@ async fn a_handler_that_blocks_its_thread_holds_up_its_own_kind_alone() {
     let placement = Placement::default().tenant_arbiters(3);
     let mesh = Mesh::builder("worker-1").placement(placement).slots(4).data(Mutex::new(held));
     let mesh = mesh.job(stuck).job(brief).start().await.unwrap();
-    // The first blocks its arbiter, and what is sent there with it stands still until that is seen.
+    // The first job blocks its arbiter. Other jobs sent to that arbiter stall until the node
+    // detects this.
     let loud = |n: usize| (0..n).map(|_| Enqueue::new(&Stuck).tenant("loud"));
     let stuck = mesh.enqueue_all(loud(50)).await.unwrap();
-    // Some of these tenants have the arbiter that is blocked, and one is the same.
+    // Some of these tenants are assigned to the blocked arbiter, and one is `loud` itself.
     let names: Vec<String> = (0..20).map(|n| format!("t{n}")).chain(["loud".into()]).collect();
     let others = names.iter().map(|name| Enqueue::new(&Brief).tenant(name));
     let others = mesh.enqueue_all(others).await.unwrap();
     assert_eq!(all(&mesh, &others).await, names);
-    // Those that come later too, while more of the loud ones wait than there are slots.
+    // Later jobs also run, even though `loud` has more queued jobs than the node has slots.
     for _ in 0..10 {
         let quiet = mesh.enqueue(Enqueue::new(&Brief).tenant("quiet")).await.unwrap();
         all(&mesh, &[quiet]).await;
@@ -70,7 +71,7 @@ async fn a_handler_that_blocks_its_thread_holds_up_its_own_kind_alone() {
     assert!(report.finished && report.retired, "{report:?}");
 }
 
-/// Returns when another is there too: each has a thread.
+/// Blocks until a second job reaches the barrier, which proves that each job has its own thread.
 #[allow(clippy::needless_pass_by_value, reason = "handlers take what is made for them")]
 fn meets(_: Meets, barrier: Data<Barrier>, cx: JobContext) -> Result<String, JobError> {
     barrier.wait();
@@ -105,7 +106,7 @@ async fn a_function_that_waits_for_a_thread_has_its_time_still() {
     };
     let mesh = mesh.job_blocking_with(nap, short).start().await.unwrap();
     let tickets = mesh.enqueue_all((0..16).map(|_| Enqueue::new(&Nap))).await.unwrap();
-    // One after another, the last begins after 2.25 s.
+    // The jobs run sequentially, so the last one starts after 2.25 s, which exceeds its timeout.
     assert_eq!(all(&mesh, &tickets).await, [(); 16]);
     mesh.shutdown(Duration::from_secs(10)).await;
 }
@@ -124,7 +125,7 @@ async fn a_tenant_for_each_job_leaves_a_short_table() {
     let tickets = mesh.enqueue_all(jobs).await.unwrap();
     let ran: BTreeSet<String> = all(&mesh, &tickets).await.into_iter().collect();
     assert_eq!(ran.len(), JOBS);
-    // What is used is told a little later.
+    // Usage metrics are reported with a short delay.
     let sum = |count: fn(&TenantMetrics) -> u64| -> u64 {
         mesh.metrics().tenants.iter().map(count).sum()
     };

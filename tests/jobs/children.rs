@@ -1,4 +1,4 @@
-//! Fan-out from a handler.
+//! Tests enqueueing child jobs from a handler.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,8 @@ async fn a_batch_is_accepted_during_a_drain() {
     let late = async |_: Parent, begun: Data<Arc<Notify>>, cx: JobContext| {
         begun.notify_one();
         cx.shutting_down().await;
-        // Another task is refused once the node has closed.
+        // Wait for the drain to start, at which point the node rejects jobs from tasks other than
+        // handlers.
         let mesh = cx.mesh()?;
         actix::spawn(async move { while mesh.enqueue(leaf("before the drain")).await.is_ok() {} })
             .await?;

@@ -1,4 +1,4 @@
-//! Batch handlers, on a node with one slot.
+//! Tests batch handlers on a node with one slot.
 
 use std::time::Duration;
 
@@ -84,7 +84,8 @@ async fn one_bad_job_fails_alone() {
 
 #[actix::test]
 async fn a_filling_chunk_holds_no_slot_has_one_tenant_and_loses_only_cancelled_jobs() {
-    // The cancelled job still counts towards the size, because only its start shows that it is gone.
+    // The cancelled job still counts towards the chunk's size, because the node only detects the
+    // cancellation when it starts the job.
     let (mesh, log) = start(JobOptions::new().chunk(4, HOUR / 60)).await;
     let early = mesh.enqueue(word("early")).await.unwrap();
     let late = mesh.enqueue(word("cancel")).await.unwrap();

@@ -1,4 +1,4 @@
-//! The client, which enqueues without a node.
+//! Tests `Client`, which enqueues jobs without a node.
 
 use meshwork::prelude::*;
 use meshwork::testing::TestMesh;

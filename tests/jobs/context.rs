@@ -10,7 +10,7 @@ use meshwork::{AttemptHook, AttemptResult, JobEvent, JobId, MeshBuilder, TraceCo
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
-/// Ends as its text says, or returns the number of its attempt.
+/// A job whose text selects its behaviour. By default, it returns its attempt number.
 #[derive(Serialize, Deserialize)]
 struct Act(String);
 
@@ -19,7 +19,7 @@ impl Job for Act {
     type Output = u32;
 }
 
-/// Told when a handler has begun that stays.
+/// Notified when a long-running handler has started.
 type Begun = Arc<Notify>;
 
 async fn act(Act(how): Act, begun: Data<Begun>, cx: JobContext) -> Result<u32, JobError> {
@@ -89,7 +89,7 @@ async fn a_snooze_is_not_reported_or_counted_as_a_failure() {
     mesh.shutdown(Duration::ZERO).await;
 }
 
-/// Enqueues another job when it is let go, and returns that one's id.
+/// A job that waits for a semaphore, enqueues another job, and returns the new job's id.
 #[derive(Serialize, Deserialize)]
 struct FollowUp;
 
@@ -120,7 +120,7 @@ async fn what_a_handler_enqueues_while_its_node_shuts_down_runs_elsewhere() {
     let ticket = first.enqueue(Enqueue::new(&FollowUp).max_attempts(1)).await.unwrap();
     begun.notified().await;
     let closed = async {
-        // One job, however often it is accepted.
+        // Clones share an id, so the loop creates at most one job.
         let outside = job("succeeds");
         while !matches!(first.enqueue(outside.clone()).await, Err(EnqueueError::Stopping)) {}
         go_on.add_permits(1);
@@ -138,7 +138,7 @@ async fn what_a_handler_enqueues_while_its_node_shuts_down_runs_elsewhere() {
 async fn a_kind_of_job_has_a_backoff_of_its_own_also_after_a_time_out() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let ask = asked.clone();
-    // That of the retry policy would take longer than the test has.
+    // The retry policy's backoff is so long that the test would time out if it were used.
     let options = JobOptions::new().timeout(Duration::from_millis(100));
     let options = options.backoff(Duration::from_secs(3_600), Duration::MAX).backoff_by(move |n| {
         ask.lock().unwrap().push(n);
@@ -157,7 +157,7 @@ async fn a_kind_of_job_has_a_backoff_of_its_own_also_after_a_time_out() {
     mesh.shutdown(Duration::ZERO).await;
 }
 
-/// Notes what it is told, and panics then.
+/// A hook that records each call and then panics.
 struct Noted(Arc<Mutex<Vec<String>>>);
 
 impl AttemptHook for Noted {
@@ -197,7 +197,7 @@ async fn hooks_hear_of_each_attempt_and_of_its_end_whatever_they_and_the_handler
     assert_eq!(told(), ["act 1 begins", "cut off"]);
 }
 
-/// Enqueues another of its kind, as often as it says.
+/// A job that starts a chain of this many further `Relay` jobs.
 #[derive(Serialize, Deserialize)]
 struct Relay(u32);
 

@@ -1,4 +1,4 @@
-//! Durable actors, in a `TestMesh` and on real nodes.
+//! Tests durable actors in a `TestMesh` and on real nodes.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::waits::{Flow, HOUR, Paid, shared_store};
 
-/// A text, in the format `V`. Only format 1 has an upgrade.
+/// An actor whose state is a string in format version `V`. Only version 1 can upgrade older states.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Text<const V: u32 = 0>(String);
 
@@ -29,7 +29,8 @@ impl<const V: u32> DurableActor for Text<V> {
     }
 }
 
-/// Words that are commands, or else are appended. The reply is the new text.
+/// A message of space-separated words. Known words are commands, and all others are appended to the
+/// text. The reply is the new text.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Edit(String);
 
@@ -87,7 +88,8 @@ async fn text(mesh: &Mesh, key: &str) -> Option<String> {
     mesh.actor_state::<Text>(&Tenant::default_tenant(), key).await.unwrap().map(|it| it.0)
 }
 
-/// Enqueues the messages, lets `time` pass, and returns the actor's state after all that is due.
+/// Enqueues the messages, advances the clock by `time`, runs all due jobs, and returns the actor's
+/// state.
 async fn after(test: &TestMesh, messages: &[&str], time: Duration) -> Option<String> {
     for words in messages {
         test.mesh().enqueue(edit("k", words).priority(-1)).await.unwrap();
@@ -135,7 +137,7 @@ async fn a_timer_fires_once_blocks_nothing_and_is_void_once_replaced() {
     let test = TestMesh::start(node::<0>("a")).await.unwrap();
     assert_eq!(after(&test, &["timer", "timer", "a"], HOUR).await.unwrap(), "a");
     assert_eq!(after(&test, &[], 99 * HOUR).await.unwrap(), "a!");
-    // The timer is due before these run, but after they were stored.
+    // The timer becomes due after each of these messages is stored, but before the message runs.
     for (void, expected) in [("clear", Some("a!")), ("timer", Some("a!")), ("delete", None)] {
         after(&test, &["timer"], Duration::ZERO).await;
         assert_eq!(after(&test, &[void], HOUR).await.as_deref(), expected);

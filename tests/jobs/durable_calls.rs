@@ -1,4 +1,4 @@
-//! Calls to durable actors on real nodes, beside backlogs, failures, limits and deployments.
+//! Tests calls to durable actors on real nodes, under backlogs, failures, limits and deployments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +41,9 @@ impl DurableActor for NewTill {
 #[derive(Debug, Serialize, Deserialize)]
 enum Pay {
     Now,
-    /// Once the test opens the gate.
+    /// Succeeds once the test opens the gate.
     Later,
-    /// From this attempt on.
+    /// Fails until the given attempt.
     At(u32),
 }
 
@@ -152,8 +152,8 @@ impl Shop {
     }
 }
 
-/// Waits until calls from `from` reach `to` without being stored, and returns a key that `to` owns.
-/// Unlinked nodes only have to know each other.
+/// Waits until calls from `from` reach `to_node` without being stored, and returns a key that
+/// `to_node` owns. If the nodes are unlinked, only waits until they have discovered each other.
 async fn link(from: &Mesh, to_node: &Mesh) -> String {
     let mut key = String::new();
     eventually("the nodes are linked", async || {
@@ -193,7 +193,7 @@ async fn calls_keep_their_order_among_themselves_and_behind_stored_messages() {
     let a = shop.start::<Till>("a", None).await;
     let client = meshwork::Client::connect(shop.store.clone()).await.unwrap();
     for round in 0..5 {
-        // No node hears of these.
+        // No node is notified of these messages.
         client.enqueue_all([to("k", &Pay::Now), to("k", &Pay::Now)]).await.unwrap();
         let calls = [Pay::Now, Pay::At(round % 2 + 1), Pay::Now].map(|it| a.call(to("k", &it)));
         let cents: Vec<_> = join_all(calls).await.into_iter().map(|it| it.unwrap().cents).collect();
@@ -342,8 +342,8 @@ async fn two_types_cannot_have_one_name() {
     assert!(error.to_string().contains("NewTill are both named \"till\""), "{error}");
 }
 
-/// Uses the node in each way: a direct call, one that fails first, one behind stored messages, and one
-/// that is enqueued.
+/// Sends six payments by different paths: a direct call, a call that is retried, enqueued messages,
+/// and calls behind those messages.
 async fn pay_six_cents(mesh: &Mesh) -> Result<(), CallError> {
     mesh.call(to("k", &Pay::Now)).await?;
     mesh.call(to("k", &Pay::At(2))).await?;
@@ -362,7 +362,7 @@ async fn pay_after_gate(_: Export, shop: Data<Shop>, cx: JobContext) -> Result<(
     Ok(())
 }
 
-/// Pays when it stops.
+/// A singleton that makes payments while it is stopping.
 struct Cashier(Option<Mesh>, Shop);
 
 impl actix::Actor for Cashier {

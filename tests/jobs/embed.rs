@@ -10,7 +10,7 @@ use meshwork_test_support::program::example;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// A running service; ended with the test, whatever happens.
+/// A running service, which is killed when it is dropped.
 struct Service {
     child: Process,
     stdout: BufReader<ChildStdout>,
@@ -47,7 +47,7 @@ impl Service {
         stream
     }
 
-    /// The status and the body of a whole answer.
+    /// Sends a request, and returns the response's status and body.
     fn ask(&self, head: &str, body: &str) -> (u16, String) {
         let mut text = String::new();
         self.request(head, body).read_to_string(&mut text).unwrap();
@@ -55,7 +55,7 @@ impl Service {
         (head.split(' ').nth(1).unwrap().parse().unwrap(), body.into())
     }
 
-    /// Ends it as an operator would, and returns what it said.
+    /// Stops the service with SIGINT, and returns its remaining output.
     fn interrupt(mut self) -> String {
         kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
         let mut said = String::new();
@@ -86,7 +86,7 @@ fn the_service_enqueues_answers_outcomes_and_streams_events() {
     let mut next_line = |name: &str, is_it: fn(&Value) -> bool| loop {
         let mut line = String::new();
         assert_ne!(events.read_line(&mut line).unwrap(), 0, "the stream goes on until {name}");
-        // Chunk sizes and headers are no JSON objects.
+        // Skip HTTP headers and chunk sizes, which are not JSON objects.
         let Ok(line @ Value::Object(_)) = serde_json::from_str::<Value>(&line) else { continue };
         if is_it(&line) {
             return line;

@@ -1,4 +1,5 @@
-//! Mistakes, dropped branches, runs, versions and deadlines of flows. `generated` covers their mixtures.
+//! Tests mistakes, dropped branches, runs, versions and deadlines in flows. The `generated` module
+//! tests their combinations.
 
 use std::future::pending;
 use std::time::Duration;
@@ -35,7 +36,8 @@ impl Signal for PaidInWords {
     const NAME: &'static str = Paid::NAME;
 }
 
-/// Pays, sleeps and ships. Until the log has `fixed`, it makes one mistake after the sleep.
+/// Pays, sleeps and ships. After the sleep, it makes the given mistake until the log contains
+/// `fixed`.
 async fn mistaken(mistake: &str, cx: JobContext) -> Result<String, JobError> {
     let mistake = if log(&cx).count("deployed") > log(&cx).count("fixed") { mistake } else { "" };
     assert_ne!(mistake, "panicked", "before any step");
@@ -418,7 +420,8 @@ async fn a_retry_renews_a_missed_deadline_and_sleep_until_follows_the_test_clock
     assert_eq!(result(&test, &ticket).await, "left");
 }
 
-/// Returns how often a node with one slot starts the handler of a flow that awaits 50 children in turn.
+/// Returns how often a node with one slot starts the handler of a flow that awaits 50 children
+/// sequentially.
 async fn starts_of_a_parent(configure: fn(MeshBuilder) -> MeshBuilder) -> usize {
     fn sendable<F: Send>(future: F) -> F {
         future
@@ -586,7 +589,7 @@ async fn a_result_that_json_would_change_fails_a_child_and_no_other_job() {
     }
 }
 
-/// Answers the first reads of a job's relatives with errors, and passes the others on to a store.
+/// A store proxy that fails the first reads of a job's ancestry, and forwards later ones.
 struct FlakyKin(StoreHandle, Vec<StoreError>);
 
 impl actix::Actor for FlakyKin {
@@ -604,8 +607,9 @@ impl actix::Handler<Call<ReadKin>> for FlakyKin {
     }
 }
 
-/// Starts a node whose checks of results meet `errors`. Its flow returns the outcome of a child with
-/// this many `attempts`, whose result JSON changes.
+/// Starts a node whose store returns `errors` when a result is checked. The node's flow returns the
+/// outcome of a child that has `attempts` attempts, and whose result does not survive a JSON round
+/// trip.
 async fn with_failing_checks(errors: Vec<StoreError>, attempts: u32) -> (Mesh, Log) {
     let mut store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
     store.kin = actix::Actor::start(FlakyKin(store.clone(), errors)).recipient();
@@ -652,7 +656,8 @@ async fn the_error_for_unreadable_next_arguments_has_a_phrase_that_every_version
     assert!(end.contains("cannot be read back from its own JSON: "), "{end}");
 }
 
-/// The root has the key `s`. Its grandchild fails, and the root then needs the key `other`.
+/// The root flow has the serial key `s`. After its grandchild fails, the root needs the serial key
+/// `other`.
 #[actix::test]
 async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadlocks() {
     for other in ["nobody", "child", "grandchild", "compensation"] {
@@ -693,7 +698,8 @@ async fn a_compensation_with_an_ancestors_key_runs_or_is_refused_but_never_deadl
     }
 }
 
-/// The root has the key `s`. Its child registers the key `other` after a descendant has registered `s`.
+/// The root flow has the serial key `s`. Its child registers a compensation with the key `other`,
+/// after a descendant has registered one with `s`.
 #[actix::test]
 async fn a_second_key_is_refused_above_a_compensation_with_an_ancestors_key() {
     for (case, depth, is_refused) in [
@@ -753,7 +759,8 @@ async fn a_second_key_is_refused_above_a_compensation_with_an_ancestors_key() {
     }
 }
 
-/// Checks that a flow on two nodes survives this many malformed signals, until a correct one follows.
+/// Sends `malformed` undecodable signals to a flow on two nodes, and checks that the flow only
+/// finishes after a valid signal follows.
 async fn correct_after(malformed: usize) -> ([Mesh; 2], Ticket<Flow>) {
     let (log, store) = (Log::default(), shared_store());
     let start = |name| {

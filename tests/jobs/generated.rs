@@ -17,7 +17,7 @@ use meshwork_test_support::generated::harness::{
 use meshwork_test_support::generated::program::{Mix, Op, Program, Reference};
 use meshwork_test_support::generated::world::{Effect, World};
 
-/// What happens to finished jobs.
+/// Whether finished jobs are kept or pruned.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum History {
     Kept,
@@ -77,7 +77,8 @@ async fn retrying_a_family_after_an_outage_finishes_it() {
     assert_all(&world, seeds(70), Mix::Outages, same_effects);
 }
 
-/// Returns the labels of the operations that register a compensation in a job itself.
+/// Returns the labels of the operations that register a compensation, excluding those in child
+/// flows.
 fn undoable(ops: &[(u32, Op)]) -> Vec<u32> {
     let labels = |(label, op): &(u32, Op)| match op {
         Op::Compensate | Op::WithUndo => vec![*label],
@@ -119,7 +120,7 @@ async fn meddle(world: &World, mesh: &Mesh, seeds: Range<u64>) {
     for seed in seeds.filter(|_| hour < 20) {
         let mut rng = fastrand::Rng::with_seed(seed << 8 | hour);
         for (path, job) in world.family(seed, |it| it.jobs.clone()) {
-            // A root that is retried has left its place in the serial key.
+            // Never retry a root, because it would lose its position in its serial key's order.
             match rng.u8(..16) {
                 0 => mesh.cancel_all(vec![job]).await,
                 1 => mesh.run_now(vec![job]).await,
@@ -175,7 +176,7 @@ async fn an_aborted_node_repeats_only_the_steps_that_it_had_begun() {
     run_with_restarts(false, |node| node.slots(4)).await;
 }
 
-/// No flow is resident under a limit.
+/// A flow under a limit is never resident (kept in memory while it waits).
 #[actix::test]
 async fn a_limit_changes_no_effect() {
     let limited =

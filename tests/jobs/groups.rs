@@ -19,7 +19,8 @@ fn sqlite(folder: &Path) -> Store {
     Store::sqlite(folder.join("jobs.db"))
 }
 
-/// Returns its number, or fails. On the node "c" it never ends, and on others not before "c" has begun one.
+/// A job that returns its number, or fails if the number ends in 7. It hangs on node "c". On other
+/// nodes, it first waits until "c" has started a part.
 #[derive(Serialize, Deserialize)]
 struct Part(u64);
 
@@ -28,7 +29,7 @@ impl Job for Part {
     type Output = u64;
 }
 
-/// The nodes that have begun a part.
+/// The nodes that have started a `Part`.
 type Seen = Arc<watch::Sender<BTreeSet<String>>>;
 
 async fn part(Part(n): Part, seen: Data<Seen>, cx: JobContext) -> Result<u64, JobError> {
@@ -42,7 +43,7 @@ async fn part(Part(n): Part, seen: Data<Seen>, cx: JobContext) -> Result<u64, Jo
     if n % 10 == 7 { Err(JobError::permanent("seven")) } else { Ok(n) }
 }
 
-/// Adds up what the jobs of its batch have returned, and counts the others.
+/// A callback that sums the results of its batch, and lists the jobs that did not succeed.
 #[derive(Serialize, Deserialize)]
 struct Sum;
 
@@ -88,7 +89,7 @@ async fn the_callback_of_a_batch_has_all_outcomes_though_a_node_stops_in_the_mid
     }
 }
 
-/// Notes its number, or fails.
+/// A job that records its number, and fails if the number is 99.
 #[derive(Serialize, Deserialize)]
 struct Step(u32);
 
@@ -109,7 +110,7 @@ async fn what_depends_on_a_job_begins_as_soon_as_that_has_succeeded_and_never_if
     let folder = tempfile::tempdir().unwrap();
     for store in [Store::memory(), sqlite(folder.path())] {
         let notes = Notes::default();
-        // It asks the store so rarely that the chain ends because it is told.
+        // The node polls so rarely that only notifications can advance the chain.
         let node = node("a", store).poll_interval(Duration::from_secs(600));
         let mesh = node.data(notes.clone()).job(step).start().await.unwrap();
         let mut last = mesh.enqueue(Enqueue::new(&Step(0))).await.unwrap();

@@ -1,4 +1,4 @@
-//! Flows that run again later than they should, or in other circumstances than before.
+//! Tests flows that resume late, or under changed conditions.
 
 use std::time::{Duration, SystemTime};
 
@@ -41,7 +41,8 @@ impl Plan {
             let branch = &mut plan.0[rng.usize(..3)];
             let all =
                 [Event::Signal, Event::Child, Event::Sleep, Event::SleepUntil, Event::Timeout];
-            // A timer counts from the moment at which the handler reaches it.
+            // A timer only starts when the handler reaches it, so only a branch's first event can
+            // be a timer.
             branch.push((hour, all[rng.usize(..if branch.is_empty() { 5 } else { 2 })]));
         }
         plan
@@ -80,7 +81,7 @@ impl Plan {
 #[actix::test]
 async fn a_flow_that_wakes_late_gets_its_events_in_their_order() {
     for seed in 0..40 {
-        // The test's clock has whole milliseconds, so it may begin before the present time.
+        // The test clock truncates to whole milliseconds, so it may start slightly in the past.
         let (plan, began) = (Plan::new(seed), SystemTime::now() - Duration::from_secs(1));
         let copy = plan.clone();
         let (test, ticket, log) = start(move |cx| copy.clone().run(began, cx)).await;

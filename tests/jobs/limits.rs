@@ -1,4 +1,4 @@
-//! Mesh-wide limits through the public API.
+//! Tests mesh-wide limits through the public API.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,8 @@ impl Job for Webhook {
     type Output = ();
 }
 
-/// The running, peak and started jobs of each customer, over all nodes.
+/// The current concurrency, peak concurrency and number of starts for each customer, across all
+/// nodes.
 #[derive(Default)]
 struct Calls(Mutex<HashMap<String, [u32; 3]>>);
 
@@ -33,7 +34,7 @@ async fn deliver(hook: Webhook, calls: Data<Arc<Calls>>) -> Result<(), JobError>
         *counts = change(*counts);
     };
     count(|[running, peak, starts]| [running + 1, peak.max(running + 1), starts + 1]);
-    // On a busy machine, a second job can take longer to start than this one takes to run.
+    // Wait for a second job to overlap with this one, which can take a while on a busy machine.
     for _ in 0..25 {
         tokio::time::sleep(Duration::from_millis(20)).await;
         let [_, peak, _] = calls.0.lock().unwrap()[&hook.customer];

@@ -1,4 +1,5 @@
-//! Counts what flows ask of the store. A shared store sends no hints, so every wait suspends its flow.
+//! Counts the store requests that flows make. A shared store sends no hints, so every wait suspends
+//! its flow.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ struct Counts {
     claiming_steps: AtomicUsize,
 }
 
-/// Passes the requests of flows on to a store.
+/// A store proxy that counts the requests of flows.
 struct Meter(StoreHandle, Arc<Counts>);
 
 impl Actor for Meter {
@@ -147,7 +148,8 @@ async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
                     log.add(&child.ticket().id().to_string());
                     let _cancelled = cx.outcome(&format!("w{n}"), &child).await.unwrap();
                 };
-                // A wide `join_all` would put off each suspension.
+                // Poll the branches by hand, because a large `join_all` would delay each
+                // suspension.
                 let mut branches: Vec<_> = (0..width).map(|n| Box::pin(branch(n))).collect();
                 poll_fn(|task| {
                     branches.retain_mut(|it| it.as_mut().poll(task).is_pending());
@@ -165,7 +167,7 @@ async fn reads_and_writes_grow_linearly_with_the_width_of_a_flow() {
             ids.take();
             rig.store.call(Cancel { jobs: vec![child.parse().unwrap()] }).await.unwrap();
         }
-        // A child takes one step, three polls and up to two batches of notes.
+        // Each child costs one step, three polls and up to two batches of journal notes.
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 6 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 7 * width, "{counts:?}");
@@ -191,7 +193,8 @@ async fn reads_and_writes_grow_linearly_with_the_waits_for_one_signal() {
             rig.suspended_after(n).await;
             rig.mesh.signal(SendSignal::new(&rig.ticket, &Paid(n as u64))).await.unwrap();
         }
-        // A wait takes three polls and up to two batches of notes. The rest allows for stalled heads.
+        // Each wait costs three polls and up to two batches of journal notes. The margin covers
+        // extra polls when the first waiter stalls.
         let counts = rig.finish().await;
         assert!(counts.writes.load(SeqCst) <= 10 * width, "{counts:?}");
         assert!(counts.steps_read.load(SeqCst) <= 12 * width, "{counts:?}");

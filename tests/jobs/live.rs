@@ -1,4 +1,4 @@
-//! Topics and watched actors, on real nodes and in `TestMesh`.
+//! Tests topics and watched actors, on real nodes and in a `TestMesh`.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ impl DurableActor for Lot {
     const NAME: &'static str = "lot";
 }
 
-/// Returns the node. An odd bid fails after it has changed the state, and 0 deletes the lot.
+/// A message whose reply is the actor's node. An odd bid fails after changing the state, and a bid
+/// of 0 deletes the lot.
 #[derive(Serialize, Deserialize)]
 struct Bid(u64);
 
@@ -67,7 +68,7 @@ async fn next<E, S>(subscription: &mut Subscription<E, S>) -> Delivery<E, S> {
     tokio::time::timeout(LIMIT, subscription.recv()).await.unwrap().unwrap()
 }
 
-/// Skips the gaps of unknown size, which a slow start or stop can cause.
+/// Returns the next event. Skips gaps of unknown size, which a slow startup or shutdown can cause.
 async fn next_event<E>(subscription: &mut Subscription<E>) -> E {
     loop {
         match next(subscription).await {

@@ -299,7 +299,7 @@ async fn a_job_that_no_node_has_claimed_can_be_cancelled() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Never ends by itself.
+/// Never returns.
 async fn endless(_: Unheard) -> Result<(), JobError> {
     std::future::pending().await
 }
@@ -346,7 +346,7 @@ async fn attempts_are_those_of_the_job_or_else_of_its_options_and_at_least_one()
     assert!(matches!(&error, StartError::NoAttempts(name) if name == "unheard"), "{error}");
 }
 
-/// What a user's own extractor may be.
+/// A user-defined extractor.
 struct Greeting(String);
 
 impl FromAttempt for Greeting {

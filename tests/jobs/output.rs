@@ -1,4 +1,4 @@
-//! The output of jobs, and its readers.
+//! Tests writing and reading the output of jobs.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -41,8 +41,9 @@ async fn words(output: OutputStream<usize, String>) -> String {
     output.map(word).collect::<Vec<_>>().await.join(" ")
 }
 
-/// Logs the requests about output by name. It loses the reply to the first of each kind, to all polls
-/// while the log has `deaf`, and to all writes while it has `mute`.
+/// A store proxy that logs the name of each output request, and drops the reply to the first
+/// request of each type. It also drops all replies to polls while the log contains `deaf`, and to
+/// writes while it contains `mute`.
 struct Meter(StoreHandle, Log);
 
 impl Actor for Meter {
@@ -235,7 +236,7 @@ async fn a_reader_that_pauses_until_its_job_is_idle_gets_an_unannounced_item() {
 
 #[actix::test]
 async fn the_last_report_of_a_burst_is_announced() {
-    /// A job with this many reports ends right after them.
+    /// A job that sends exactly this many progress reports finishes immediately afterwards.
     const ENDS_AT: usize = 2 * ANNOUNCED_REPORTS_MAX;
 
     async fn flow(cx: JobContext) -> Result<String, JobError> {
@@ -350,7 +351,8 @@ async fn another_node_gets_each_tenants_items_and_resets_without_polls() {
                 .unwrap();
             let mut output = b.output::<usize, _>(&ticket, 0);
             assert_eq!(word(output.next().await.unwrap()), format!("plan:{key}"));
-            // The snapshot of the shared subscription follows its confirmation.
+            // Wait for the shared subscription's snapshot, which only arrives once the subscription
+            // is confirmed.
             let subject = Subject::output(ticket.id());
             eventually("the registration", async || a.live().is_wanted(&subject)).await;
             b.live().subscribe(subject).unwrap().next().await;
@@ -370,7 +372,7 @@ async fn another_node_gets_each_tenants_items_and_resets_without_polls() {
     }
 }
 
-/// Deletes a job before it passes a request on.
+/// A store proxy that deletes a job before it forwards each request.
 struct Pruner(StoreHandle, JobId);
 
 impl Actor for Pruner {

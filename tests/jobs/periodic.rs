@@ -11,7 +11,7 @@ use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-/// Tells its second.
+/// A job that reports its tick, in Unix seconds.
 #[derive(Serialize, Deserialize)]
 struct Tick(u64);
 
@@ -24,7 +24,7 @@ async fn tick(Tick(second): Tick, ticks: Data<mpsc::UnboundedSender<u64>>) -> Re
     ticks.send(second).map_err(JobError::permanent)
 }
 
-/// The job of a tick.
+/// Returns the job for the tick at `time`.
 fn at(time: SystemTime) -> Enqueue<Tick> {
     Enqueue::new(&Tick(time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs()))
 }

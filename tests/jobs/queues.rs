@@ -1,4 +1,4 @@
-//! Queues that are paused and resumed over the whole mesh.
+//! Tests pausing and resuming queues across the mesh.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Job for Deliver {
     type Output = String;
 }
 
-/// In the default queue, unless it says otherwise.
+/// A job that uses the default queue, unless it is enqueued in another.
 #[derive(Serialize, Deserialize)]
 struct Report;
 
@@ -30,7 +30,7 @@ impl Job for Report {
     type Output = String;
 }
 
-/// What the handlers of all nodes share.
+/// State shared by the handlers of all nodes.
 struct Gate {
     begun: AtomicUsize,
     open: Semaphore,
@@ -57,7 +57,7 @@ fn node(name: &str, folder: &Path, gate: &Arc<Gate>) -> MeshBuilder {
         .job(report)
 }
 
-/// The value of each job.
+/// Waits for the jobs, and returns their results.
 async fn values<J: Job<Output = String>>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<String> {
     let outcomes = join_all(tickets.iter().map(|ticket| mesh.outcome(ticket))).await;
     outcomes.into_iter().map(|outcome| outcome.unwrap().into_result().unwrap()).collect()
@@ -79,7 +79,7 @@ async fn a_paused_queue_stands_still_on_every_node_and_across_restarts() {
 
     let mut waits = a.enqueue_all((0..5).map(|_| Enqueue::new(&Deliver))).await.unwrap();
     waits.extend(b.enqueue_all((0..5).map(|_| Enqueue::new(&Deliver))).await.unwrap());
-    // Both nodes have looked for work since, and found some.
+    // These jobs prove that both nodes have claimed work since the paused jobs were enqueued.
     let reports = || (0..20).map(|_| Enqueue::new(&Report));
     for mesh in [&a, &b] {
         let reports = mesh.enqueue_all(reports()).await.unwrap();

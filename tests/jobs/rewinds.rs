@@ -1,4 +1,4 @@
-//! Operators' actions on flows, and the arguments of children.
+//! Tests operators' actions on flows, and the validation of children's arguments.
 
 use std::sync::{Arc, OnceLock};
 
@@ -50,7 +50,7 @@ async fn a_rewind_restores_a_signal_that_only_the_code_could_not_decode() {
     }
 }
 
-/// Holds a job in its last step.
+/// Lets the test block a job in its last step.
 #[derive(Default)]
 struct LastStep {
     job: OnceLock<JobId>,
@@ -58,7 +58,8 @@ struct LastStep {
     may_end: Notify,
 }
 
-/// Starts a descendant for each `>` in its plan. The last one books.
+/// Starts one level of descendants for each `>` in the job's plan. The deepest descendant runs the
+/// booking step.
 async fn family(cx: JobContext) -> Result<String, JobError> {
     let plan = cx.metadata("plan").unwrap().to_owned();
     if let Some((own, rest)) = plan.split_once('>') {

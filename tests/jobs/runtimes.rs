@@ -1,4 +1,5 @@
-//! Handlers in tokio programs: their runtime, their errors, and a `TestMesh` under each kind of test.
+//! Tests handlers in tokio programs: their runtime, their errors, and `TestMesh` under each kind of
+//! test runtime.
 
 use std::future::pending;
 use std::io;

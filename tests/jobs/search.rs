@@ -1,4 +1,4 @@
-//! Searching jobs, running them early and deleting them through a node.
+//! Tests searching for jobs, running them early and deleting them through a node.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Singletons on real nodes: calls, panics, drains, partitions, crashes and pauses.
+//! Tests singletons on real nodes: calls, panics, drains, partitions, crashes and pauses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::waits::{HOUR, Log, shared_store};
 
-/// Logs each stage of its life. Lines that the test adds to the log make it misbehave.
+/// A singleton that logs each lifecycle phase. Tests inject faults by adding lines to the same log.
 struct Feed(SingletonContext);
 
 impl Feed {
@@ -115,7 +115,7 @@ async fn echo(mesh: &Mesh, text: &str) -> Result<String, SingletonError> {
     mesh.call_singleton("feed", Echo(text.to_owned())).await
 }
 
-/// Starts the node `a`, and once the singleton has started there, the node `b`.
+/// Starts node `a`, waits until the singleton runs on it, and then starts node `b`.
 async fn pair(log: &Log, b: MeshBuilder) -> [Mesh; 2] {
     let store = shared_store();
     let a = node("a", log).store(store.clone()).start().await.unwrap();
@@ -261,7 +261,8 @@ async fn queued_calls_go_to_the_successor() {
     stuck.add("stuck");
     let [a, b] = pair(&stuck, node("b", &healthy)).await;
     let drain = async {
-        // The second of these arrives after the other calls.
+        // The second of these calls arrives after the 20 echo calls, so those are queued before the
+        // drain.
         for _ in 0..2 {
             let reply = b.call_singleton("feed", Echo(1_u8)).await;
             assert!(matches!(reply, Err(SingletonError::InvalidMessage(_))), "{reply:?}");
@@ -312,7 +313,8 @@ mod processes {
         node(name, log).store(meshwork::Store::sqlite(file)).lease_term(Duration::from_secs(3))
     }
 
-    /// Runs a node on a file, with a line in its log.
+    /// Runs a node in a child process. The arguments are the SQLite file and an initial line for
+    /// the log.
     fn child(arguments: &[&str]) {
         let log = Log::default();
         log.add(arguments[1]);
@@ -363,7 +365,8 @@ mod processes {
         };
         eventually("it starts", async || folder.path().join("jobs.db.started").exists()).await;
         let mesh = on_file("a", file, &log).crash_budget(1).start().await.unwrap();
-        // A process that is paused inside a transaction would block the file.
+        // Hold the write lock while pausing the child. If it were paused inside a transaction, the
+        // file would stay locked.
         let lock = rusqlite::Connection::open(file).unwrap();
         lock.execute_batch("BEGIN IMMEDIATE").unwrap();
         signal("-STOP");
@@ -380,7 +383,8 @@ mod processes {
     }
 }
 
-/// Logs its token when it starts and when it is dropped. The first one panics.
+/// A singleton that logs its fencing token when it starts and when it is dropped. Its first
+/// instance panics.
 struct Reader(u64, Log);
 
 impl Actor for Reader {

@@ -1,4 +1,4 @@
-//! Steps and durable sleeps, in a `TestMesh`, in a test context and on real nodes.
+//! Tests steps and durable sleeps in a `TestMesh`, in a test context and on real nodes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -153,7 +153,7 @@ async fn the_first_attempt_gets_the_value_that_later_attempts_get() {
     assert!(lossy.is_permanent() && lossy.message().contains("becomes `None`"), "{lossy}");
 }
 
-/// A way for a handler to sleep, other than passing on an error.
+/// A way to call `sleep` other than directly propagating its error with `?`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Nap {
     Ignored,

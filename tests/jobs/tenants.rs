@@ -13,7 +13,7 @@ use meshwork_test_support::wait::yield_until;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-/// Runs until it is let go.
+/// A job that runs until the test releases it.
 #[derive(Serialize, Deserialize)]
 struct Held;
 
@@ -22,7 +22,7 @@ impl Job for Held {
     type Output = ();
 }
 
-/// Runs to its end at once.
+/// A job that finishes immediately.
 #[derive(Serialize, Deserialize)]
 struct Brief;
 
@@ -31,7 +31,7 @@ impl Job for Brief {
     type Output = ();
 }
 
-/// Of each tenant and kind: how many run now, the most that ever did, and how many began.
+/// The current concurrency, peak concurrency and number of starts for each tenant.
 #[derive(Default)]
 struct Seen {
     counts: Mutex<BTreeMap<String, [usize; 3]>>,
@@ -85,7 +85,7 @@ async fn all_succeed<J: Job<Output = ()>>(mesh: &Mesh, tickets: &[Ticket<J>]) {
     }
 }
 
-/// A node with these values for its handlers, still without any.
+/// Returns a node builder that has the handlers' data, but no handlers yet.
 fn node(seen: &Arc<Seen>, gate: &Arc<Semaphore>) -> meshwork::MeshBuilder {
     Mesh::builder("worker-1").slots(4).data(seen.clone()).data(gate.clone())
 }
@@ -99,7 +99,7 @@ async fn a_tenant_at_its_limit_runs_one_at_a_time_and_holds_nobody_up() {
         .buffer(8)
         .tenant("one", TenantOptions::new().concurrency(1));
     let mesh = mesh.job(held).job(brief).start().await.unwrap();
-    // More than the buffer holds, and more urgent than the others.
+    // These jobs exceed the buffer, and have a higher priority than the other tenant's.
     let flood = (0..40).map(|_| Enqueue::new(&Held).tenant("one").priority(5));
     let flood = mesh.enqueue_all(flood).await.unwrap();
     let others = (0..40).map(|_| Enqueue::new(&Brief).tenant("other"));
@@ -132,7 +132,7 @@ async fn a_handler_begins_no_more_than_its_rate_and_others_go_on() {
     mesh.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Waits for a permit, and then holds a slot for two milliseconds.
+/// A job that waits for the test's semaphore, and then holds its slot for two milliseconds.
 #[derive(Serialize, Deserialize)]
 struct Slow;
 
@@ -151,7 +151,7 @@ async fn slow(_: Slow, gate: Data<Arc<Semaphore>>) -> Result<(), JobError> {
 async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     let impatient = TenantOptions::new().wait_max(Duration::from_millis(1));
     let mesh = Mesh::builder("worker-1").slots(1).tenant("impatient", impatient).job(slow);
-    // The rest of the backlog stays until the refusal has been seen.
+    // Only 200 jobs can finish, so a backlog remains until the test has seen a rejection.
     let gate = Arc::new(Semaphore::new(200));
     let mesh = mesh.data(gate.clone()).start().await.unwrap();
     let job = |tenant| Enqueue::new(&Slow).tenant(tenant);
@@ -171,7 +171,7 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     assert_eq!(tenant.as_str(), "impatient");
     assert!(waited > Duration::from_millis(1));
     assert_eq!(mesh.metrics().jobs_shed, 1);
-    // A signal starts no job either, but still reaches one that exists.
+    // `signal_or_start` cannot start a new job either, but can still signal an existing one.
     let sent = signal("new").await;
     assert!(matches!(sent, Err(meshwork::SignalError::Rejected(EnqueueError::Overloaded { .. }))));
     assert_eq!(signal("held").await.unwrap().id(), holder.id());
@@ -179,7 +179,7 @@ async fn a_tenant_whose_jobs_wait_too_long_is_refused_and_others_are_not() {
     let other = mesh.enqueue(job("other")).await.unwrap();
     all_succeed(&mesh, &[other]).await;
     while ends.next().await.is_some() {}
-    // All that was accepted has run. Jobs of another tenant pass the time until it may send again.
+    // All accepted jobs have run. Run another tenant's jobs until `impatient` is admitted again.
     while mesh.enqueue(job("impatient")).await.is_err() {
         let other = mesh.enqueue(job("other")).await.unwrap();
         all_succeed(&mesh, &[other]).await;

@@ -14,7 +14,7 @@ use meshwork_test_support::unless_unlinked;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Runs until somebody opens the gate.
+/// A job that runs until the test opens the gate.
 #[derive(Serialize, Deserialize)]
 struct Wait;
 
@@ -23,7 +23,7 @@ impl Job for Wait {
     type Output = String;
 }
 
-/// What the jobs of one test share.
+/// A semaphore that blocks a test's jobs.
 struct Gate(tokio::sync::Semaphore);
 
 async fn wait(_: Wait, gate: Data<Gate>, cx: JobContext) -> Result<String, JobError> {
@@ -39,7 +39,7 @@ fn node(name: &str, folder: &Path) -> MeshBuilder {
         .data(Gate(tokio::sync::Semaphore::new(0)))
 }
 
-/// Two nodes that run `wait`.
+/// Starts two nodes that have the `wait` handler.
 async fn two(folder: &Path) -> [Mesh; 2] {
     let a = node("a", folder).job(wait).start().await.unwrap();
     let seed = a.gossip_addr().to_string();
@@ -73,7 +73,7 @@ async fn of_many_that_race_for_a_unique_key_one_is_stored_and_all_get_its_ticket
     shut_down(&nodes).await;
 }
 
-/// Ends as its name says, once it is told that somebody has cancelled it.
+/// A job that waits to be cancelled, and then fails, finishes or hangs, depending on its text.
 #[derive(Serialize, Deserialize)]
 struct Obey(String);
 
@@ -82,7 +82,7 @@ impl Job for Obey {
     type Output = String;
 }
 
-/// How many have begun, and how many were dropped or have returned.
+/// The number of handlers that have started, and the number that have returned or were dropped.
 type Seen = Arc<watch::Sender<(u32, u32)>>;
 
 struct Ends(Seen);
@@ -132,7 +132,7 @@ async fn a_handler_whose_job_is_cancelled_on_another_node_is_told_and_dropped_if
     shut_down(&[worker, front]).await;
 }
 
-/// Is possible once there is paper.
+/// A job that fails permanently unless the `paper` flag is set.
 #[derive(Serialize, Deserialize)]
 struct Print;
 
@@ -188,7 +188,7 @@ async fn a_job_that_nobody_has_begun_in_time_has_expired() {
     shut_down(&[mesh]).await;
 }
 
-/// Notes its number, and fails once if it is told to.
+/// A job that records its number. Every seventh job fails its first attempt.
 #[derive(Serialize, Deserialize)]
 struct Note(u32);
 
@@ -197,7 +197,7 @@ impl Job for Note {
     type Output = ();
 }
 
-/// The numbers as they were begun, and whether one runs.
+/// The job numbers in start order, and whether a job is running.
 type Notes = Arc<Mutex<(Vec<u32>, bool)>>;
 
 async fn note(Note(nth): Note, notes: Data<Notes>, cx: JobContext) -> Result<(), JobError> {

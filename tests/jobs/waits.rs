@@ -1,4 +1,5 @@
-//! Signals, children, compensation, middleware and metadata, in a `TestMesh` and on real nodes.
+//! Tests signals, children, compensation, middleware and metadata, in a `TestMesh` and on real
+//! nodes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
-    /// Adds a line, and returns how often it is there.
+    /// Adds a line, and returns how many times the log now contains it.
     pub(crate) fn add(&self, line: &str) -> usize {
         self.0.lock().unwrap().push(line.into());
         self.count(line)
@@ -130,7 +131,7 @@ async fn a_timeout_is_stored_and_a_late_signal_goes_to_the_next_wait() {
     let (test, ticket, _) = start(async |cx: JobContext| {
         let mut got = Vec::new();
         for name in ["first", "second", "third"] {
-            // A handler that swallows errors is suspended all the same.
+            // A handler that swallows errors is still suspended.
             got.push(cx.receive::<Paid>(name, HOUR).await.unwrap_or(Some(Paid(0))));
         }
         Ok(format!("{got:?}"))
@@ -275,7 +276,8 @@ async fn attempts_per_step_outlast_failures_of_many_steps_but_not_of_one() {
     }
 }
 
-/// Logs each attempt, refuses jobs with its name as a key of their metadata, and makes errors permanent.
+/// A middleware that logs each attempt and makes errors permanent. It rejects jobs whose metadata
+/// has the middleware's name as a key.
 struct Strict(&'static str, Log);
 
 impl Middleware for Strict {

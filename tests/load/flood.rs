@@ -25,11 +25,11 @@ use tokio::sync::{Notify, mpsc};
 use crate::saturation::{Saturation, processors};
 
 const NODES: usize = 8;
-/// Jobs of each quiet tenant before the flood.
+/// The number of jobs that each quiet tenant runs before the flood, as a baseline.
 const ALONE: usize = 100;
-/// Between two jobs of a quiet tenant.
+/// The interval between two jobs of a quiet tenant.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Calls of the flood that are in flight at once: `Enqueue`, and then those that await outcomes.
+/// The flood's concurrency, both when it enqueues jobs and when it awaits their outcomes.
 const CALLERS: usize = 512;
 
 /// Returns the size of the flood. It is many times [`CALLERS`], because each commit of a quiet
@@ -39,7 +39,7 @@ fn flood_jobs() -> usize {
     std::env::var("MESHWORK_FLOOD_JOBS").map_or(default, |jobs| jobs.parse().unwrap())
 }
 
-/// Its value is when it began, in microseconds of a clock that all processes share.
+/// A job that returns its start time in microseconds, on a clock that all processes share.
 #[derive(Serialize, Deserialize)]
 struct Small;
 
@@ -63,34 +63,34 @@ struct Setup {
     seeds: Vec<String>,
 }
 
-/// What a node is asked, a line each. It shuts down when no more can come.
+/// A request to a node, sent as one line on its stdin. The node shuts down when stdin is closed.
 #[derive(Serialize, Deserialize)]
 enum Request {
     Flood {
         jobs: usize,
     },
-    /// End the quiet tenant's jobs.
+    /// Stops the quiet tenant.
     Rest,
     Report,
 }
 
-/// What a node says, a line each.
+/// A message from a node, sent as one line on its stdout.
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     Started {
         gossip: String,
     },
-    /// It sees all nodes, and its quiet tenant has had its jobs alone.
+    /// The node sees all members, and its quiet tenant has run the baseline jobs.
     Measured,
     Flooded(Flooded),
-    /// When each job of its quiet tenant was enqueued, and how long it waited for its start.
+    /// The enqueue time and the wait of each of the quiet tenant's jobs.
     Rested {
         waits_us: Vec<(u64, u64)>,
     },
     Report(Box<Report>),
 }
 
-/// When the flood was, and how long its jobs waited.
+/// The timestamps of the flood, and the waits of its jobs.
 #[derive(Debug, Serialize, Deserialize)]
 struct Flooded {
     began_us: u64,
@@ -101,21 +101,21 @@ struct Flooded {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Report {
-    /// What the node saw of its members, except that they joined.
+    /// The membership changes that the node observed, other than joins.
     changes: Vec<String>,
     metrics: MetricsSnapshot,
     succeeded: u64,
     total: u64,
 }
 
-/// The wait that `percent` of the jobs did not exceed, in milliseconds.
+/// Returns the given percentile of the waits, in milliseconds.
 fn wait_ms(waits_us: &[u64], percent: usize) -> f64 {
     let mut waits = waits_us.to_vec();
     waits.sort_unstable();
     waits[(waits.len() * percent).div_ceil(100) - 1] as f64 / 1_000.0
 }
 
-/// A node, as the test holds it.
+/// The test's handle to a node process.
 struct Node {
     process: Child,
     stdin: ChildStdin,
@@ -140,7 +140,7 @@ impl Node {
         self.hear()
     }
 
-    /// What it says next. Lines of the test harness are passed over.
+    /// Returns the node's next response, skipping the output of the test harness.
     fn hear(&mut self) -> Response {
         let mut line = String::new();
         loop {
@@ -222,13 +222,14 @@ fn a_flood_of_one_tenant_delays_no_probe_no_lease_and_no_other_tenant() {
         let MetricsSnapshot { leases_lost, leases_reaped, .. } = report.metrics;
         assert_eq!((leases_lost, leases_reaped), (0, 0));
     }
-    // As many starts as jobs, and each job has succeeded: each was started once.
+    // If every job succeeded and there are as many starts as jobs, each job started exactly once.
     let started: u64 = reports.iter().map(|report| report.metrics.jobs_started).sum();
     let all = (jobs + quiet.iter().flatten().count()) as u64;
     let counts = (reports[0].succeeded, reports[0].total, started);
     assert_eq!(counts, (all, all, all), "jobs that succeeded, all jobs, starts");
-    // Without turns a tenant on the flooded node waits about as long as the flood does. The longest waits are the
-    // processors', which have none to spare.
+    // Without round-robin, a tenant on the flooded node would wait about as long as the flood's
+    // jobs. The bound for the 99th percentile is looser, because CPU contention causes the longest
+    // waits.
     for (percent, times) in [(50, 4.0), (99, 2.0)] {
         let flood_ms = wait_ms(&flood.waits_us, percent);
         for number in 0..NODES {
@@ -243,7 +244,7 @@ fn a_flood_of_one_tenant_delays_no_probe_no_lease_and_no_other_tenant() {
 
 /// The main function of a [`Node`].
 fn run_node(arguments: &[&str]) {
-    // A task that panics would leave the test waiting for what it does.
+    // Abort on a panic, because the test would otherwise wait forever for the failed task.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
@@ -295,7 +296,7 @@ async fn live(Setup { number, db, seeds }: Setup) {
     assert!(report.finished && report.retired, "{report:?}");
 }
 
-/// Reads on a thread of its own, which may block.
+/// Reads requests from stdin on a separate thread, because reading blocks.
 fn read_requests() -> mpsc::UnboundedReceiver<Request> {
     let (sender, receiver) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
@@ -306,7 +307,7 @@ fn read_requests() -> mpsc::UnboundedReceiver<Request> {
     receiver
 }
 
-/// Notes what happens to members, except that they join, and tells when all are here.
+/// Records membership changes other than joins, and notifies `all_here` once all nodes are present.
 async fn watch_members(mesh: Mesh, changes: Rc<RefCell<Vec<String>>>, all_here: Rc<Notify>) {
     let mut events = mesh.events();
     while let Some(delivery) = events.next().await {
@@ -324,7 +325,7 @@ async fn watch_members(mesh: Mesh, changes: Rc<RefCell<Vec<String>>>, all_here: 
     }
 }
 
-/// Enqueues one job after another until it is over; returns when each was, and how long it waited.
+/// Runs one job at a time until `over` is set. Returns the enqueue time and the wait of each job.
 async fn run_quiet_tenant(mesh: Mesh, tenant: String, over: Rc<Cell<bool>>) -> Vec<(u64, u64)> {
     let mut waits_us = Vec::new();
     while !over.get() {
@@ -342,7 +343,8 @@ async fn run_quiet_tenant(mesh: Mesh, tenant: String, over: Rc<Cell<bool>>) -> V
 
 /// Enqueues jobs of one tenant as fast as the node accepts them, and waits until all have finished.
 ///
-/// Half of them are stored beforehand, so there is a backlog even if the mesh runs jobs as fast as they arrive.
+/// Half of the jobs are stored beforehand, so there is a backlog even if the mesh runs jobs as fast
+/// as they arrive.
 async fn flood(mesh: &Mesh, jobs: usize) -> Flooded {
     let enqueue = async |_| {
         let enqueued_us = now_us();

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Waits until no other test of this binary loads the CPUs, and excludes them while the guard lives.
+/// Acquires the lock that prevents this binary's CPU-heavy tests from running concurrently.
 pub(crate) fn processors() -> MutexGuard<'static, ()> {
     static PROCESSORS: Mutex<()> = Mutex::new(());
     PROCESSORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Takes all processors that the machine gives it, until it is dropped.
+/// A guard that keeps all available CPUs busy until it is dropped.
 pub(crate) struct Saturation(Arc<AtomicBool>);
 
 impl Saturation {

@@ -24,8 +24,8 @@ use tokio::sync::Notify;
 
 use crate::saturation::{Saturation, processors};
 
-/// A machine that is busy with other tests may take this many times as long; who waits for less than that is told how
-/// long it took.
+/// The factor by which time limits are extended, because other tests may load the machine. Each
+/// wait prints its actual duration.
 const SLOWER: u32 = 5;
 
 /// Emulates a node's links on its control thread.
@@ -67,9 +67,9 @@ impl Handler<Transmit> for Forwarder {
 struct Node {
     mesh: Mesh,
     links: LinkTable,
-    /// The thread that its membership runs on.
+    /// The arbiter that runs the node's membership actors.
     control: Arbiter,
-    /// While it stands still, what lets it go on.
+    /// The sender that resumes the node, if it is stalled.
     stopped: Option<Sender<()>>,
     is_killed: bool,
     events: Rc<RefCell<Vec<MembershipEvent>>>,
@@ -78,12 +78,12 @@ struct Node {
 struct Cluster {
     scenario: Scenario,
     nodes: Vec<Node>,
-    /// Told of each event of each node.
+    /// Notified on every membership event of any node.
     changed: Rc<Notify>,
 }
 
 impl Cluster {
-    /// Starts all nodes, and tells them of each other when the links are as they should be.
+    /// Starts all nodes, configures their links, and then joins them into one mesh.
     async fn start(scenario: Scenario) -> Self {
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
         let shared = Arbiter::current();
@@ -119,7 +119,8 @@ impl Cluster {
         cluster
     }
 
-    /// Sets each link between two nodes; `passes` says whether what the first sends to the second arrives.
+    /// Configures every link. `passes(from, to)` returns whether traffic in that direction is
+    /// delivered.
     fn link(&self, passes: impl Fn(usize, usize) -> bool) {
         let network = self.scenario.network;
         for (from, node) in self.nodes.iter().enumerate() {
@@ -136,7 +137,8 @@ impl Cluster {
         let period = self.scenario.period;
         let nodes = |who: &Range<usize>| who.clone();
         match act {
-            // A stall keeps its length, because the others must have time to declare the death.
+            // Never shorten a stall, because the other nodes need that time to declare the stalled
+            // node dead.
             Act::Pass(periods) if self.nodes.iter().any(|node| node.stopped.is_some()) => {
                 sleep(*periods * period).await;
             }
@@ -163,7 +165,8 @@ impl Cluster {
                 }
             }
             Act::Await(seen, periods) => self.wait(seen, *periods).await,
-            // Whether a machine that is shared is never slow is not the mesh's to say; the simulator asserts it.
+            // Only print the number of suspicions, because a shared machine can be slow at any
+            // time. The simulator asserts that there are none.
             Act::Calm(periods) => {
                 let suspected = |node: &Node| {
                     let events = node.events.borrow();
@@ -216,7 +219,8 @@ async fn note_events(mesh: Mesh, events: Rc<RefCell<Vec<MembershipEvent>>>, chan
     }
 }
 
-/// Returns how long a phase lasts in which the test only watches. A quick run watches for at most 6 periods.
+/// Returns the length of a phase in which the test only observes. A quick run limits it to 6
+/// periods.
 fn shortened(periods: u32) -> u32 {
     sized(periods.min(6), periods)
 }
@@ -241,7 +245,7 @@ async fn play(scenario: Scenario, is_saturated: bool) {
             }
         }
     }
-    // The nodes end with the test's System.
+    // The nodes stop with the test's `System`.
 }
 
 fn describe(event: &MembershipEvent) -> String {
@@ -250,7 +254,7 @@ fn describe(event: &MembershipEvent) -> String {
     format!("{id} {change:?} (incarnation {incarnation}, {accusers} accusers)")
 }
 
-/// Takes a while, and is worth a long way.
+/// A job that is long enough to be worth stealing over a slow link.
 #[derive(Serialize, Deserialize)]
 struct Nap;
 
@@ -264,7 +268,8 @@ async fn nap(_: Nap) -> Result<(), JobError> {
     Ok(())
 }
 
-/// A steal takes three ways, and a connection two; what is lost of it comes 200 ms late.
+/// Checks that stealing works over the network of the scenario `name`. A steal takes three one-way
+/// trips, connecting takes two, and a lost segment arrives 200 ms late.
 async fn steal_over(name: &str) {
     let cluster = Cluster::start(scenario(name)).await;
     cluster.wait(&Seen::Everybody, 200).await;
@@ -279,7 +284,8 @@ async fn steal_over(name: &str) {
     let [begun, succeeded, jobs] =
         [sum(|m| m.steals_initiated), sum(|m| m.steals_succeeded), sum(|m| m.jobs_stolen_in)];
     println!("{name}: {succeeded} of {begun} steals brought work, {jobs} jobs in all");
-    // Without steals the busy node does all of it; those that bring nothing come when it has little left.
+    // Without stealing, the busy node would run every job. Some steals return nothing, once it has
+    // few jobs left.
     assert!(jobs >= 20, "{jobs} jobs were stolen, by {succeeded} of {begun} steals");
 }
 
@@ -321,7 +327,8 @@ fn what_befalls_some_costs_nobody_else_its_life() {
     assert_eq!(failed, [""; 0], "what went wrong is told above");
 }
 
-/// A quick run kills 2 of 8 nodes, beside the other tests. Detection takes longer in a larger mesh.
+/// A quick run kills only 2 of 8 nodes, because detection takes longer in a larger mesh. It runs
+/// concurrently with the other tests.
 #[test]
 fn of_64_nodes_48_agree_that_16_were_killed_while_every_processor_is_busy() {
     let _processors = sized(false, true).then(processors);

@@ -36,7 +36,7 @@ async fn nap(Nap { ms }: Nap, cx: JobContext) -> Result<String, JobError> {
     Ok(cx.node().to_string())
 }
 
-/// A node with a short protocol period, so that tests are quick.
+/// Returns a node builder with a short protocol period, so that tests are quick.
 fn node(id: &str, store: &Store) -> MeshBuilder {
     Mesh::builder(id)
         .store(store.clone())
@@ -61,7 +61,7 @@ fn holding(builder: MeshBuilder, gate: &watch::Sender<bool>) -> MeshBuilder {
     })
 }
 
-/// A store in memory that the nodes of one test share.
+/// Returns an in-memory store that the nodes of one test can share.
 fn shared_store() -> Store {
     Store::shared(memory_store())
 }
@@ -70,7 +70,7 @@ fn memory_store() -> StoreHandle {
     let (deaths, _) = Deaths::new();
     let slot = Unstarted::<MemoryStore>::new("MemoryStore", 1_024);
     let handle = StoreHandle::of(&slot.addr());
-    // It lives as long as the test's System: nobody stops it.
+    // Leak the store, so that it runs until the test's `System` stops.
     std::mem::forget(slot.start(&actix::Arbiter::current(), &deaths, |_| MemoryStore::default()));
     handle
 }
@@ -99,7 +99,8 @@ async fn all_see(node: &Mesh, count: usize) {
     }
 }
 
-/// Waits until `node` knows `count` nodes, in a test that also runs without links.
+/// Waits until `node` has discovered `count` nodes. Unlike [`all_see`], this also works for
+/// unlinked nodes.
 async fn knows(node: &Mesh, count: usize) {
     if is_unlinked() {
         eventually("the ring has all nodes", async || node.hash_ring().len() == count).await;
@@ -122,7 +123,7 @@ fn naps(count: u64, ms: u64) -> impl Iterator<Item = Enqueue<Nap>> {
 /// The nodes that have run a job.
 type Seen = Arc<watch::Sender<BTreeSet<String>>>;
 
-/// Ends when all three nodes have begun one, however slow a node is to steal.
+/// A job that waits until all three nodes have started a `Meet` job, so even a slow thief gets one.
 #[derive(Serialize, Deserialize)]
 struct Meet;
 
@@ -143,7 +144,8 @@ async fn meet(_: Meet, seen: Data<Seen>, cx: JobContext) -> Result<String, JobEr
 
 #[actix::test]
 async fn nodes_one_wire_version_apart_join_gossip_and_steal() {
-    // The first node is the seed and the victim. The others have one version each.
+    // The first node is the seed and the victim. One of the other two uses the current wire
+    // version, and one the next.
     for (first, key) in [(0, None), (1, None), (0, Some(key(1))), (1, Some(key(1)))] {
         let store = shared_store();
         let seen = Seen::new(watch::Sender::new(BTreeSet::new()));
@@ -198,7 +200,7 @@ async fn idle_nodes_take_work_from_a_busy_one_and_every_job_has_one_outcome() {
     let nodes = start_each(["a", "b", "c"].map(builder).into_iter(), 3).await;
     let busy = &nodes[0];
     let mut events: Vec<_> = nodes.iter().map(|n| n.job_events(10_000)).collect();
-    // Fewer than the buffer holds: nothing waits in the store, so the others must steal.
+    // All jobs fit in the buffer, so none stay queued in the store and the other nodes must steal.
     let tickets = busy.enqueue_all((0..60).map(|_| Enqueue::new(&Meet))).await.unwrap();
     let mut ran: BTreeMap<String, usize> = BTreeMap::new();
     for ticket in &tickets {
@@ -285,7 +287,7 @@ async fn failing_node_is_quarantined_until_it_is_repaired() {
 #[actix::test]
 async fn keyed_jobs_go_to_the_owner_of_their_key() {
     let store = shared_store();
-    // No node looks into the store unless it is told to: who runs a job is then decided by its key.
+    // The nodes only claim jobs when nudged, so the key alone decides where a job runs.
     let mut nodes: Vec<Mesh> = Vec::new();
     for id in ["a", "b", "c"] {
         let seeds = nodes.first().map(|seed| seed.gossip_addr().to_string());
@@ -345,7 +347,7 @@ async fn tags_are_seen_by_all_and_may_change() {
 #[actix::test]
 async fn seeds_may_be_names_of_several_addresses_and_ipv6() {
     let store = shared_store();
-    // `localhost` stands for ::1 too, where nobody listens.
+    // `localhost` also resolves to ::1, where no node listens.
     let first = node("first", &store).start().await.unwrap();
     let by_name = format!("localhost:{}", first.gossip_addr().port());
     let second = node("second", &store).seed(by_name).start().await.unwrap();
@@ -373,7 +375,7 @@ async fn a_node_tells_how_far_others_are_and_how_well_it_does() {
     let metrics = nodes[0].metrics();
     assert!(metrics.round_trip_us > 0 && metrics.gossip_bytes_sent > 0, "{metrics:?}");
     assert!(!nodes[0].health().is_isolated);
-    // Nobody is left to answer the one, and it has not left itself.
+    // The last node shuts down with no peer left to respond to it.
     nodes[1].shutdown(Duration::from_secs(5)).await;
     nodes[0].shutdown(Duration::from_secs(5)).await;
 }
@@ -450,7 +452,7 @@ async fn a_node_whose_lease_was_taken_registers_again_and_every_job_is_done() {
     let mut events = mesh.job_events(1_024);
     let tickets = mesh.enqueue_all((0..40).map(|_| Enqueue::new(&Held))).await.unwrap();
     while !matches!(events.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
-    // What another node does when it saw the lease stand still for a term.
+    // Reap the lease, as a peer would if it saw no renewal for a whole term.
     let reap = async || {
         let lease = handle.call(Leases).await.unwrap().remove(0);
         let reap = Reap { owner: lease.owner, renewals: lease.renewals, ended: false };
@@ -490,7 +492,7 @@ impl actix::Handler<MembershipDelivery> for Slow {
     fn handle(&mut self, delivery: MembershipDelivery, ctx: &mut Self::Context) {
         use actix::{ActorFutureExt, AsyncContext, WrapFuture};
         self.seen.send(delivery).unwrap();
-        // It takes nothing more until it is told to.
+        // Handle no further messages until the test resumes this actor.
         let mut resume = self.resume.clone();
         let wait = async move {
             resume.wait_for(|go| *go).await.unwrap();
@@ -511,7 +513,8 @@ async fn a_subscriber_that_cannot_keep_up_is_told_what_it_missed_and_slows_nobod
     let Delivery::Snapshot(snapshot) = events.recv().await.unwrap() else {
         panic!("a snapshot comes first");
     };
-    // Many more events than the slow one has room for; others see them all the same.
+    // Cause more events than the slow subscriber's actix mailbox can hold. Other subscribers still
+    // receive them.
     for n in 0..4 {
         let id = format!("guest-{n}");
         let seed = first.gossip_addr().to_string();
@@ -544,7 +547,7 @@ async fn a_node_without_slots_enqueues_and_runs_nothing() {
     let store = shared_store();
     let front = node("front", &store).slots(0).start().await.unwrap();
     let seed = front.gossip_addr().to_string();
-    // It does not steal, so what it runs it has claimed.
+    // Stealing is off, so this node must claim its jobs from the store.
     let back =
         node("back", &store).seeds(unless_unlinked([seed])).stealing(false).start().await.unwrap();
     knows(&front, 2).await;
@@ -571,7 +574,7 @@ async fn rare(_: Rare, cx: JobContext) -> Result<u32, JobError> {
 #[actix::test]
 async fn a_job_that_reaches_a_node_without_its_handler_costs_no_attempt() {
     let store = shared_store();
-    // It accepts the job, claims it, and cannot run it; the only node that can comes later.
+    // This node accepts the job but cannot run it. The only node with the handler starts later.
     let without = node("without", &store).job_elsewhere::<Rare>().start().await.unwrap();
     let enqueue = Enqueue::new(&Rare).max_attempts(1);
     let ticket = without.enqueue(enqueue).await.unwrap();
@@ -597,7 +600,7 @@ async fn a_node_outlives_its_handle_and_a_shutdown_its_caller() {
 
     let mut jobs = first.job_events(64);
     let tickets = first.enqueue_all((0..4).map(|_| Enqueue::new(&Held))).await.unwrap();
-    // A handler runs: a shutdown begins none.
+    // Wait for a handler to start, because none starts during a shutdown.
     while !matches!(jobs.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     let impatient =
         tokio::time::timeout(Duration::from_millis(50), first.shutdown(Duration::from_secs(10)));
@@ -614,7 +617,7 @@ async fn a_sooner_deadline_hurries_a_shutdown() {
     let only = node("only", &shared_store()).start().await.unwrap();
     let mut events = only.job_events(64);
     let tickets = only.enqueue_all(naps(1, 600_000)).await.unwrap();
-    // Its handler runs.
+    // Wait for the handler to start.
     while !matches!(events.next().await.unwrap(), Delivery::Event(JobEvent::Started { .. })) {}
     let (patient, hurried) =
         tokio::join!(only.shutdown(Duration::from_secs(600)), only.shutdown(Duration::ZERO));
@@ -641,7 +644,7 @@ async fn a_node_whose_name_a_newer_generation_has_taken_stops_and_takes_it_not_b
     // The node learns of its replacement at its next renewal.
     let mesh = node("frozen", &Store::shared(handle.clone())).lease_term(Duration::from_secs(2));
     let mesh = mesh.start().await.unwrap();
-    // It was frozen, and somebody started a replacement.
+    // Register a replacement, as if the node had been frozen.
     let at_least = meshwork::Generation(1);
     let (node, gossip, over) = (mesh.id().clone(), None, None);
     let replacement = Register {

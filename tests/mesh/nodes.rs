@@ -166,7 +166,7 @@ async fn an_idle_node_writes_only_its_first_report() {
     let mesh = node("a", &folder).start().await.unwrap();
     eventually("a report", async || status(&mesh, &mesh).await.reported_ms.is_some()).await;
     let first = status(&mesh, &mesh).await;
-    // Three renewals span several of a young node's observations.
+    // A newly started node samples its rates several times during three renewals.
     let file = rusqlite::Connection::open(folder.path().join("jobs.db")).unwrap();
     let renewed = "SELECT renewals >= 3 FROM nodes WHERE id = 'a'";
     eventually("a renews", async || file.query_row(renewed, [], |row| row.get(0)).unwrap()).await;
@@ -181,11 +181,11 @@ async fn broken_node_without_seeds_or_notifications_leaves_the_last_attempt_to_i
     let folder = meshwork_test_support::folder_in_memory();
     let good = node("good", &folder).poll_interval(Duration::from_millis(400));
     let good = good.start().await.unwrap();
-    // Its polls win nearly every race.
+    // The broken node polls so often that it wins nearly every race for a job.
     let broken = node("broken", &folder).poll_interval(Duration::from_millis(10));
     let broken = broken.protocol_period(Duration::from_millis(100)).start().await.unwrap();
     eventually("the ring has both nodes", async || broken.hash_ring().len() == 2).await;
-    // Too few failures for a quarantine.
+    // Two jobs cause too few failures to trigger a quarantine.
     for _ in 0..2 {
         let job = Enqueue::new(&Save).queue("files").max_attempts(3);
         let ticket = broken.enqueue(job).await.unwrap();

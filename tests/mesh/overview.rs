@@ -1,4 +1,5 @@
-//! The overview of whole nodes: who counts, how often, and what viewers and scrapes get.
+//! Tests the overview on real nodes: which node takes the census, how often, and the data that
+//! viewers and scrapes receive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -48,7 +49,8 @@ async fn add_job(t: &Subject, n: u64) {
     insert(&t.store, &owner("a", 1), vec![unclaimed(spec(n), "a")]).await;
 }
 
-// The store's clock stands still in these tests, so a census expires only when they say so.
+// The store's clock is frozen in these tests, so a census only expires when a test advances the
+// clock.
 
 #[actix::test]
 async fn many_viewers_on_many_nodes_cause_one_count() {
@@ -98,7 +100,7 @@ async fn jobs_and_probes_cause_no_census() {
     ask(page.address(), "GET /readyz", &[]).await;
     assert_eq!((counts(), reads()), (0, 0));
 
-    // A registry is encoded without waiting, so its first scrape only starts the count.
+    // Encoding a registry cannot wait for a census, so the first scrape only starts one.
     eventually("a scrape has the queues", async || {
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
@@ -116,7 +118,8 @@ async fn reads_stop_when_nobody_watches_and_resume_with_the_next_viewer() {
     node.get().await;
     node.unwatch().await;
     let before = reads();
-    // A watched node shows when the first would have read again.
+    // Use a second, watched node as a timer. Its reads show when the first node would have read
+    // again.
     let mut store = other.store.clone();
     let ticks = spy(&mut store.read_census);
     let watched = overviews(&store);

@@ -1,4 +1,4 @@
-//! A node deletes each finished job at the age of its handler or queue.
+//! Tests that a node deletes each finished job after the retention period of its handler or queue.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ async fn a_node_restores_its_lost_rules_before_it_deletes() {
     prune_under_rules(None, true).await;
 }
 
-/// Starts the node `b` with rules. A `successor` without rules replaces it before any job is old.
+/// Checks pruning on a node `b` that has retention rules. If `successor` is given, that node
+/// replaces `b` before any job is old enough to delete, and has no rules of its own.
 async fn prune_under_rules(successor: Option<&str>, loses_rules: bool) {
     let t = Subject::sqlite();
     let (store, clock) = (t.store.clone(), &t.clock);

@@ -13,10 +13,10 @@ use tracing::{Subscriber, subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 
-/// The fields of the spans that were begun and ended, by name.
+/// The field names of each closed span, keyed by the span's name.
 type Ended = Arc<Mutex<BTreeMap<&'static str, BTreeSet<&'static str>>>>;
 
-/// Tells of each span that has ended.
+/// A tracing layer that records each closed span and notifies the test.
 struct Spans {
     ended: Ended,
     notify: mpsc::UnboundedSender<()>,
@@ -28,7 +28,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Spans {
         if metadata.target().starts_with("meshwork") {
             let fields = metadata.fields().iter().map(|field| field.name()).collect();
             self.ended.lock().unwrap().insert(metadata.name(), fields);
-            // The test may have seen enough.
+            // The test may already have dropped the receiver.
             let _ = self.notify.send(());
         }
     }

@@ -1,4 +1,5 @@
-//! Handlers that must not compile, each with what the compiler has to say. `tests/newcomer.sh` builds it.
+//! Handlers that must not compile, each with its expected compiler error. `tests/newcomer.sh`
+//! builds this file.
 
 use meshwork::prelude::*;
 use shop::{Mailer, Remind};

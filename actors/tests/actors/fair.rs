@@ -1,5 +1,5 @@
 //! Tests that fair actors and futures yield when their budget is spent. The tests count messages,
-//! polls and turns instead of measuring time.
+//! polls and time slices instead of measuring time.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -18,10 +18,10 @@ use meshwork_actors::runtime::fair::{
 use tokio::sync::{Notify, mpsc};
 use tokio::task::yield_now;
 
-/// Turns that end by their steps alone, so that every run is the same.
+/// A budget without a time limit, which makes the tests deterministic.
 const COUNTED: Budget = Budget { steps: 64, time: Duration::MAX };
 
-/// What actors and their bystanders count.
+/// A counter shared by an actor and the task that observes it.
 #[derive(Clone, Default)]
 struct Count(Rc<Cell<usize>>);
 
@@ -35,7 +35,7 @@ impl Count {
     }
 }
 
-/// Of what `count` counts, the most that came between two turns of a bystander, until `all` have come.
+/// Yields until `count` reaches `all`, and returns its largest increase during one yield.
 async fn most_between_turns(count: &Count, all: usize) -> usize {
     let (mut most, mut before) = (0, count.get());
     while count.get() < all {
@@ -122,7 +122,7 @@ async fn a_flood_of_messages_leaves_others_their_turns() {
     assert_eq!(turns.spent, FLOOD as u64 / 64);
 }
 
-/// Runs `future` as a task, and asserts that nothing polls it after a while.
+/// Spawns `future`, and asserts that it eventually stops being polled.
 async fn run_until_idle(what: &str, future: impl Future<Output = ()> + 'static) {
     let (polls, mut future) = (Count::default(), Box::pin(future));
     let counted = polls.clone();
@@ -152,7 +152,7 @@ async fn extreme_budgets_make_progress_and_then_idle() {
         let what = format!("{budget:?}");
         let count = Count::default();
         let fair = Fair::create_fair(budget, |ctx| {
-            // Pending timers make actix check the budget even in an idle turn.
+            // Pending timers make actix check the budget even in an idle time slice.
             for _ in 0..3 {
                 ctx.run_later(Duration::from_secs(3_600), |_: &mut Fair, _| ());
             }
@@ -165,7 +165,8 @@ async fn extreme_budgets_make_progress_and_then_idle() {
         assert_idles(&what, || fair.turns().spent).await;
         assert_eq!(count.get(), 10, "{what}");
         if budget.steps <= 1 || budget.time.is_zero() {
-            // A turn takes one message from the mailbox. The first also has the notification.
+            // Each time slice takes one message from the actix mailbox. The first one also handles
+            // the notification.
             assert_eq!(fair.turns().messages_max, 2, "{what}");
         }
 
@@ -209,7 +210,7 @@ async fn what_an_actor_was_sent_before_its_last_address_went_is_handled() {
     assert_eq!((count.get(), ended.strong_count()), (1_000, 1), "and then the actor ends");
 }
 
-/// What keeps an actor busy without an end.
+/// A source of work that keeps an actor busy forever.
 #[derive(Clone, Copy, Debug)]
 enum Greed {
     Messages,
@@ -232,7 +233,7 @@ impl Handler<Again> for Fair {
             Greed::Notices => ctx.notify(Again(greed)),
             Greed::Stream => drop(ctx.add_stream(stream::repeat(()))),
             Greed::Future => {
-                // Always woken, and takes all that there is of the cooperative budget.
+                // This future is always woken, and uses up the whole cooperative budget.
                 let greedy = poll_fn(|cx| {
                     while let Poll::Ready(unit) = tokio::task::coop::poll_proceed(cx) {
                         unit.made_progress();
@@ -266,7 +267,7 @@ async fn timers_go_off_and_others_have_turns_whatever_an_actor_does_without_an_e
             fair
         });
         fair.do_send(Again(greed));
-        // With actix's own context this test would never have a turn again.
+        // With actix's own context, this test would never be polled again.
         ticked.notified().await;
         fair.ping().await.unwrap();
         fair.stop();
@@ -296,7 +297,7 @@ async fn it_is_reached_past_a_full_mailbox_and_serves_nobody_who_has_given_up() 
     fair.ping().await.unwrap_err();
 }
 
-/// Panics at every odd message; counts its lives.
+/// An actor that panics on every odd number, and counts how often it was started.
 struct Unlucky {
     lives: Count,
     handled: u32,
@@ -338,16 +339,17 @@ async fn a_supervised_actor_lives_again_after_a_panic_with_its_address_and_its_m
     let addr = unlucky.start_fair_supervised(Restarts { max: 3, within });
     let answers = futures_util::future::join_all((0..6).map(|n| addr.send(Try(n)))).await;
     let answers: Vec<Option<u32>> = answers.into_iter().map(Result::ok).collect();
-    // Whom it panicked at gets no answer, and all others get theirs.
+    // Only the messages that caused a panic get no reply.
     assert_eq!(answers, [Some(1), None, Some(1), None, Some(1), None]);
     assert_eq!(addr.send(Try(6)).await.unwrap(), 1);
     assert_eq!(lives.get(), 4);
-    // The fourth panic is one too many.
+    // The fourth panic exceeds the restart limit.
     addr.send(Try(7)).await.unwrap_err();
     addr.ping().await.unwrap_err();
 }
 
-/// Polls of a crowd of futures, each with a message ready in a channel, by what polls them.
+/// Runs futures that each receive one ready message, in the stream that `crowd` builds. Returns the
+/// total number of polls, and the most futures that finished in one time slice.
 async fn polls_of<S: Stream<Item = ()> + Unpin + 'static>(
     futures: usize,
     crowd: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()>>>>) -> S,
@@ -422,14 +424,14 @@ impl Drop for Restless {
 async fn futures_that_wake_themselves_take_turns_and_leave_nothing_behind() {
     let mut set = TenantSet::with_budget(COUNTED);
     let restless = |polls_left| Restless { polls_left, waker: None };
-    // One without an end, beside others that come to theirs.
+    // One future never finishes, but the others do.
     set.push(restless(u32::MAX));
     set.extend((0..100).map(|_| restless(3)));
     for left in (1..=100).rev() {
         assert_eq!(set.len(), left + 1);
         set.next().await.unwrap();
     }
-    // The places of those that ended are used again, and their wakers wake nobody else.
+    // The entries of finished futures are reused, and their stale wakers wake no other future.
     set.push(restless(0));
     set.next().await.unwrap();
     assert_eq!(set.len(), 1);

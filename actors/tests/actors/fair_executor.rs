@@ -1,5 +1,5 @@
 //! Tests that each tenant gets its share of a thread, whatever its futures do. The tests count
-//! polls and turns.
+//! polls and time slices.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -12,13 +12,13 @@ use meshwork_test_support::wait::yield_until;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::yield_now;
 
-/// One poll is a turn: the order is that of the rounds.
+/// Returns options that allow one poll per time slice, so polls follow the round-robin order.
 fn stepwise() -> ExecutorOptions<&'static str> {
     let turn = Budget { steps: 1, time: Duration::MAX };
     ExecutorOptions { turn, quantum: Duration::from_micros(1), ..ExecutorOptions::default() }
 }
 
-/// A future that is woken again in each of its `polls`, and takes some time each.
+/// Spins briefly, increments `of` and yields, `polls` times.
 async fn busy(polls: usize, of: Rc<Cell<usize>>) {
     for _ in 0..polls {
         let began = std::time::Instant::now();
@@ -47,8 +47,8 @@ async fn a_tenant_gains_nothing_by_more_futures_or_by_waking_itself() {
     let before = loud.get();
     executor.spawn("quiet", busy(100, quiet.clone())).unwrap();
     yield_until(|| quiet.get() == 100).await;
-    // In the order of wake-ups it would be 100,000. By time it is some 100, and more where the machine has kept
-    // the thread waiting in a poll of the quiet one.
+    // Polling in wake-up order would give 100,000. Sharing by time gives about 100, or more if the
+    // OS preempts the thread during a poll of the quiet tenant.
     let meanwhile = loud.get() - before;
     assert!(meanwhile < 20_000, "{meanwhile} polls of loud beside 100 of quiet");
 }
@@ -164,6 +164,6 @@ async fn it_goes_on_without_handles_until_its_futures_end() {
     go.notify_one();
     gone.notified().await;
     assert_eq!(*order.borrow(), ["ran"]);
-    // The task of the executor holds the last of what the future had.
+    // The executor's task holds the last references to the values that the future captured.
     yield_until(|| Rc::strong_count(&go) == 1).await;
 }

@@ -21,7 +21,7 @@ use proptest::test_runner::TestRunner;
 
 const PAYLOAD: usize = 4_096;
 
-/// Lengths around every boundary: of the place in the slot, and of the buffer.
+/// Lengths around both boundaries: the slot's inline capacity and the buffer's size.
 const LENGTHS: [usize; 9] = [0, 1, 47, 48, 49, 50, 2_000, PAYLOAD - 1, PAYLOAD];
 
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ enum Step {
         low: bool,
     },
     Cancel,
-    /// A worker claims a pass, and replies with a number of bytes, written in a number of parts.
+    /// A worker claims a pass, and writes a reply of `result` bytes in `parts` parts.
     Run {
         result: usize,
         parts: usize,
@@ -53,12 +53,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..80)
 }
 
-/// Bytes that no other pass has in that order.
+/// Returns a byte sequence that is unique to the pass with this tag.
 fn bytes_of(tag: u64, length: usize) -> Vec<u8> {
     (0..length as u64).map(|index| (tag.wrapping_mul(31) ^ index.wrapping_mul(7)) as u8).collect()
 }
 
-/// What a pass was given, and what a worker answered.
+/// The tag of a pass, and the lengths of its arguments and its reply.
 #[derive(Debug, PartialEq)]
 struct InFlight {
     tag: u64,
@@ -85,7 +85,7 @@ impl Bench {
         let directory = tempfile::tempdir().unwrap();
         let locks = LockFile::open(&directory.path().join("locks")).unwrap();
         let host = PassHost::on_heap(Layout::new(geometry).unwrap(), locks);
-        // The last range, so that what lies past its end is past the end of the allocation.
+        // Use the last range, so that an access past its end is also outside the allocation.
         let first = PassClient::join(&host, ClientOptions::default()).unwrap();
         let client = PassClient::join(&host, ClientOptions::default()).unwrap();
         assert_eq!(client.index(), ClientIndex(1));
@@ -137,7 +137,8 @@ impl Bench {
                 if let Some(mut call) = seat.claim(|_| true) {
                     call.parts().1.write(&[0xdd; PAYLOAD]);
                 }
-                // Its lock goes with it; who takes the row next recovers what it had claimed.
+                // This releases the worker's lock. The next worker to take the row recovers the
+                // claimed pass.
                 drop(seat);
             }
             Step::Collect => self.collect(),
@@ -159,7 +160,7 @@ impl Bench {
         });
     }
 
-    /// Runs and collects what is left.
+    /// Runs and collects the remaining passes.
     fn end(mut self) {
         let run = Step::Run { result: 1, parts: 1 };
         for _ in 0..2 * self.next_tag + 2 {
@@ -172,7 +173,7 @@ impl Bench {
 
 #[test]
 fn every_byte_of_a_ring_on_the_heap_is_its_own() {
-    // A checker makes each step many times slower.
+    // A memory checker makes each step many times slower.
     let cases = if std::env::var_os("MESHWORK_MEMORY_CHECKED").is_some() { 12 } else { 128 };
     let mut runner = TestRunner::new(ProptestConfig { cases, ..ProptestConfig::default() });
     let run = runner.run(&steps(), |steps| {
@@ -188,7 +189,7 @@ fn every_byte_of_a_ring_on_the_heap_is_its_own() {
     }
 }
 
-/// Every buffer to its last byte, that of the allocation included.
+/// Fills every buffer completely, which also touches the last byte of the allocation.
 #[test]
 fn a_range_full_of_the_largest_fits() {
     let mut bench = Bench::new();

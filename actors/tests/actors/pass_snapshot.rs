@@ -117,7 +117,7 @@ fn the_dead_are_told_from_the_living_and_from_those_who_left() {
     let host = open(directory.path());
     let killed = host.join_worker("killed").unwrap();
     let alive = host.join_worker("alive").unwrap();
-    // A seat that is dropped without leaving is what the kernel leaves of a killed process.
+    // Dropping a worker without calling `leave_worker` has the same effect as killing its process.
     drop(killed);
     drop(host.join_client("killed").unwrap());
     let left = join(&host, "left");
@@ -193,7 +193,7 @@ fn a_look_takes_no_lock_and_makes_no_file() {
 
     let host = open(directory.path());
     PassHost::look(directory.path()).unwrap();
-    // Every row is still to be had.
+    // Every worker row is still available.
     let seats: Vec<_> = (0..64).map(|_| host.join_worker("").unwrap()).collect();
     PassHost::look(directory.path()).unwrap();
     drop(seats);

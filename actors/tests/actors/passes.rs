@@ -130,7 +130,7 @@ async fn a_call_is_awaited_and_so_is_room() {
     assert_eq!(client.recv().await.unwrap().pass, id);
 }
 
-/// Each end goes to the one it is for, whichever of them happens to collect it.
+/// Each completion reaches its intended recipient, no matter which thread collects it.
 #[test]
 fn a_caller_that_polls_hands_on_what_the_sink_and_the_callers_await() {
     let directory = tempfile::tempdir().unwrap();
@@ -166,8 +166,8 @@ fn a_caller_that_polls_hands_on_what_the_sink_and_the_callers_await() {
     assert_eq!(sunk, (0..2_000).filter(|tag| tag % 4 != 3).collect::<Vec<_>>());
 }
 
-/// Every way to submit, from threads of their own, on one client with little room: each end is told
-/// once, to whom it is for, and no slot is lost.
+/// Uses every submission method on one small client, each from its own thread. Each completion
+/// reaches its recipient once, and no pass slot leaks.
 #[test]
 fn all_ways_to_submit_share_a_client() {
     const EACH: u64 = 5_000;
@@ -213,7 +213,7 @@ fn all_ways_to_submit_share_a_client() {
                     let pass = echo(tag);
                     let call = client.call(&pass);
                     if tag % 3 == 0 {
-                        // Given up at its first wait.
+                        // Drop the call the first time that it is pending.
                         let _ = tokio::time::timeout(Duration::ZERO, call).await;
                     } else {
                         assert_eq!(call.await.unwrap().tag, tag);
@@ -311,7 +311,7 @@ fn a_poller_that_panics_loses_nothing() {
     until("all are told", || {
         let polled = catch_unwind(AssertUnwindSafe(|| {
             client.poll(|end| {
-                // Each reply is handed out a second time.
+                // The callback panics once per reply, so each reply is delivered twice.
                 panics += 1;
                 assert_eq!(panics % 2, 0, "the first time");
                 told.push(end.tag);
@@ -377,7 +377,7 @@ fn passes_are_taken_back_by_their_tag() {
     assert_eq!(ends, [(7, true), (7, true), (8, false)]);
 }
 
-/// Leaves two replies in the range of a client of this name.
+/// Leaves two uncollected replies in the range of a client called `name`.
 fn leave(host: &Arc<PassHost>, name: &str) {
     let client = PassClient::join(host, named(name)).unwrap();
     let _worker = WorkerThread::spawn(host, registry(), &WorkerOptions::default()).unwrap();
@@ -419,16 +419,16 @@ async fn adopted_replies_that_nobody_polls_do_not_take_room_indefinitely() {
     let client = PassClient::join(&host, options).unwrap();
     assert_eq!(client.room(), 62);
     let _worker = WorkerThread::spawn(&host, registry(), &WorkerOptions::default()).unwrap();
-    // Its collector thread looks at the slots every now and then.
+    // The client's collector thread checks the pass slots periodically.
     client.call(&Pass::named("echo", vec![])).await.unwrap();
     let orphaned = &host.ring().header().orphaned;
     let is_counted = || orphaned.load(std::sync::atomic::Ordering::SeqCst) == 2;
-    // The slot of the call is free a moment after its end was told.
+    // The call's pass slot is freed shortly after its completion is delivered.
     until("they are counted, and there is room", || is_counted() && client.room() == 64);
     until("the client knows", || client.dropped_replies() == 2);
 }
 
-/// Between two polls it does something else for a while.
+/// The caller sleeps between polls, as if it had other work.
 #[test]
 fn one_who_polls_seldom_is_told_that_nobody_can_run_it() {
     let directory = tempfile::tempdir().unwrap();
@@ -437,7 +437,8 @@ fn one_who_polls_seldom_is_told_that_nobody_can_run_it() {
     let client = PassClient::join(&host, options).unwrap();
     client.submit(&Pass::named("nobody's", vec![])).unwrap();
     let mut outcome = None;
-    // Counted in polls, because a busy machine makes each of them later and so needs fewer.
+    // Limit the polls instead of the time: a busy machine delays each poll, so it needs fewer of
+    // them.
     for _ in 0..250 {
         std::thread::sleep(Duration::from_millis(20));
         if client.poll(|end| outcome = Some(end.into_owned().outcome)) > 0 {
@@ -447,7 +448,7 @@ fn one_who_polls_seldom_is_told_that_nobody_can_run_it() {
     assert_eq!(outcome, Some(PassOutcome::NoWorker));
 }
 
-/// Two threads need memory behind their slots at the same time.
+/// Two threads allocate backing memory for their pass slots at the same time.
 #[test]
 fn every_slot_has_memory_behind_it_in_whatever_order_they_are_asked_for() {
     for _ in 0..50 {
@@ -468,7 +469,8 @@ fn every_slot_has_memory_behind_it_in_whatever_order_they_are_asked_for() {
             client.submit(&pass).unwrap();
         }
         let file = std::fs::metadata(host.ring().file().unwrap().path()).unwrap();
-        // Arguments are there anyway, for they were written; results are not yet.
+        // Writing the arguments allocated their buffers. The result buffers are unwritten, but must
+        // be allocated too.
         let there = 512 * std::os::unix::fs::MetadataExt::blocks(&file);
         assert!(there >= 2 * 64 * 65_536, "{there} bytes");
     }

@@ -1,4 +1,4 @@
-//! Tests the notices of mail, and the migration of flows that are in flight in a SQLite store.
+//! Tests mail notices, and the migration of unfinished flows in a SQLite store.
 
 use std::path::Path;
 
@@ -65,7 +65,7 @@ fn open(path: &Path) -> StoreHandle {
     StoreHandle::of(&store.start_fair().into_addr())
 }
 
-/// Takes the file back to schema version 8, applies `changes`, and opens it again.
+/// Reverts the file to schema version 8, applies `changes`, and reopens the store.
 async fn migrate(store: StoreHandle, path: &Path, changes: &str) -> StoreHandle {
     store.close().await;
     let revert = "

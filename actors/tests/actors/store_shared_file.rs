@@ -23,10 +23,10 @@ use rusqlite::Connection;
 
 use meshwork_test_support::stores::*;
 
-/// Callers that ask at once in each process that is to be saturated.
+/// The number of concurrent callers in each saturated process.
 const CALLERS: usize = 32;
 
-/// A process that does as it is told by lines, and answers in lines that begin with `> `.
+/// A child process that reads commands from stdin, and replies in lines that start with `> `.
 struct StoreUser {
     child: Process,
     stdin: Option<ChildStdin>,
@@ -45,17 +45,17 @@ impl StoreUser {
         Self { child, stdin, lines }
     }
 
-    /// Lets it begin, once all are ready.
+    /// Signals the process to start. Call this once all processes are ready.
     fn go(&mut self) {
         self.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
     }
 
-    /// Lets it end.
+    /// Closes the process's stdin, which signals it to exit.
     fn end(&mut self) {
         self.stdin = None;
     }
 
-    /// The next line that it says; `None` when it has ended.
+    /// Returns the next reply, or `None` if the process has exited.
     fn next(&mut self) -> Option<String> {
         self.lines.find_map(|line| Some(line.ok()?.split_once("> ")?.1.to_owned()))
     }
@@ -206,13 +206,13 @@ fn five_saturated_processes_all_get_their_turns() {
 #[test]
 fn two_saturated_processes_share_evenly() {
     role::play("store", child);
-    // At least 35 % each.
+    // Each process must insert at least 35% of the jobs.
     share_a_file(2, 30_000, 0.7);
 }
 
-/// Lets `count` processes insert as fast as they can until each has inserted `jobs`. Then each must
-/// have at least `share` of an even part of what was inserted meanwhile, and must not have waited for
-/// a long row of the others' jobs.
+/// Runs `count` processes that insert at full speed until each has inserted `jobs` jobs. Asserts
+/// that each got at least `share` times an equal share of the inserts, and that none was starved
+/// for long.
 fn share_a_file(count: usize, jobs: u64, share: f64) {
     let folder = folder_in_memory();
     let path = folder.path().join("jobs.db");
@@ -221,7 +221,7 @@ fn share_a_file(count: usize, jobs: u64, share: f64) {
     processes.iter_mut().for_each(|process| process.expect("ready"));
     processes.iter_mut().for_each(StoreUser::go);
 
-    // The children say when they have inserted another hundred.
+    // Each child process reports after every 100 inserts.
     let done: Vec<_> = (0..count).map(|_| AtomicU64::new(0)).collect();
     let enough = AtomicBool::new(false);
     let reports = thread::scope(|scope| {
@@ -243,7 +243,7 @@ fn share_a_file(count: usize, jobs: u64, share: f64) {
                             process.end();
                         }
                     }
-                    // It has failed, and the others are not to wait for it.
+                    // This process failed, so the others must not wait for it.
                     enough.store(true, Ordering::Relaxed);
                     None
                 })
@@ -258,7 +258,7 @@ fn share_a_file(count: usize, jobs: u64, share: f64) {
     let mut statement = connection.prepare("SELECT origin FROM jobs ORDER BY seq").unwrap();
     let order: Vec<String> =
         statement.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect();
-    // From the time that all were there until the first had ended.
+    // Consider only the period in which all processes were inserting.
     let names: Vec<_> = (0..count).map(|n| format!("p{n}")).collect();
     let at = |name| order.iter().position(|origin| origin == name).unwrap();
     let end = |name| order.iter().rposition(|origin| origin == name).unwrap();
@@ -312,7 +312,7 @@ async fn saturate(path: &Path, name: &str) {
     arbiter.stop();
 }
 
-/// What was answered is in the file, however the process ends.
+/// An acknowledged write is in the file, no matter how the process exits.
 #[test]
 fn what_was_answered_survives_a_kill() {
     role::play("store", child);
@@ -327,7 +327,8 @@ fn what_was_answered_survives_a_kill() {
             note(&mut answered, &process.next().unwrap());
         }
         process.child.kill().unwrap();
-        // What it had said before it died was answered too; the last line may be cut.
+        // Lines printed before the kill are acknowledged writes too. The last line may be
+        // truncated.
         while let Some(line) = process.next() {
             note(&mut answered, &line);
         }
@@ -363,7 +364,7 @@ fn note(answered: &mut BTreeMap<JobId, JobState>, line: &str) {
     }
 }
 
-/// How far a job has come that never fails.
+/// Returns the position of `state` in the lifecycle of a job that never fails.
 fn progress(state: JobState) -> usize {
     let order = [JobState::Queued, JobState::Claimed, JobState::Running, JobState::Succeeded];
     order.iter().position(|s| *s == state).expect("no other state occurs")

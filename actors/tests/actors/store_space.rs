@@ -1,4 +1,4 @@
-//! Tests that the SQLite store returns disk space: of deleted jobs, and of its write-ahead log.
+//! Tests that the SQLite store frees the disk space of deleted jobs and of its write-ahead log.
 
 use std::path::Path;
 use std::time::Duration;
@@ -39,7 +39,7 @@ async fn prune(store: &StoreHandle) -> usize {
     steps
 }
 
-/// Starts a store on this thread. On another, its periodic reads could hold up a checkpoint.
+/// Starts a store on this thread. On another thread, its periodic reads could block a checkpoint.
 fn start_here(path: &Path, options: &SqliteOptions) -> StoreHandle {
     StoreHandle::of(&SqliteStore::open(path, options).unwrap().start_fair().into_addr())
 }
@@ -55,7 +55,7 @@ async fn the_file_shrinks_in_steps_while_another_process_uses_it() {
     let [store, other] = [(); 2].map(|()| start_here(&path, &options()));
     let [a] = register(&other, ["a"]).await;
     fill(&store, 20).await;
-    // Its pages are at the end of the file, and have to move.
+    // This job's pages are at the end of the file, so shrinking has to move them.
     let kept = JobSpec { arguments: "2".repeat(100_000).into(), ..spec(0) };
     insert(&other, &a, vec![unclaimed(kept.clone(), "a")]).await;
     assert!(bytes(&path) > 10 * MIB);

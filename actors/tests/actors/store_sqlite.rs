@@ -72,8 +72,8 @@ fn a_database_of_another_program_is_refused_and_kept() {
     }
 }
 
-/// A job of version 1 of the tables has nothing in place of its handler's options.
-/// Drops every object and column that a later version has added.
+/// Drops every object and column that was added after schema version 1. Jobs of that version have
+/// no option overrides.
 fn revert_to_version_1(file: &Connection) {
     let drops = "
         SELECT 1, 'DROP ' || type || ' ' || name FROM sqlite_schema
@@ -122,7 +122,7 @@ async fn a_database_of_an_older_version_is_taken_over_with_its_jobs() {
     let tuned = JobSpec { overrides, ..spec(2) };
     insert(&store, &a, vec![unclaimed(tuned.clone(), "a")]).await;
     assert_eq!(*claim_due(&store, &a, 1).await[0].spec, tuned);
-    // One that had ended has a tenant now, by which it is listed and claimed.
+    // The migration gave the finished job a tenant, by which it can be listed and claimed.
     let filter = JobFilter { tenant: Some(spec(3).tenant), ..JobFilter::default() };
     let listed = ask(&store, ListJobs { filter, before: None, max: 1 }).await.unwrap();
     assert_eq!(listed.jobs[0].id, id(2));
@@ -227,7 +227,7 @@ fn a_file_that_may_not_be_written_is_refused() {
     SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o444)).unwrap();
     if fs::OpenOptions::new().write(true).open(&path).is_ok() {
-        // A privileged user may write anything but what the kernel itself keeps.
+        // A privileged user can write to any file, except in the kernel's own filesystems.
         path = "/sys/kernel/jobs.db".into();
     }
     assert_eq!(refused(&path), OpenError::PermissionDenied(path));
@@ -243,7 +243,7 @@ fn a_database_that_another_program_keeps_locked_is_reported() {
     assert_eq!(refused(&path), OpenError::Locked { path, waited });
 }
 
-/// The second of two tries, one in a batch that fails in part.
+/// Part of a batch fails, so the other requests succeed on the second attempt.
 #[actix::test]
 async fn a_request_that_fails_takes_no_other_with_it() {
     let t = Subject::sqlite();
@@ -326,13 +326,13 @@ async fn a_transaction_that_fails_changes_nothing_and_says_why() {
     arbiter.stop();
 }
 
-/// What waits is bounded, every request is answered, and a lease operation behind the crowd is not
-/// refused.
+/// The queue is bounded, every request gets a reply, and a lease operation is accepted even when
+/// the queue is full.
 #[actix::test]
 async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
     let folder = tempfile::tempdir().unwrap();
     let store = SqliteStore::open(folder.path().join("jobs.db"), &SqliteOptions::default());
-    // On this thread: the store sees no message before all have been sent.
+    // Run the store on this thread, so that it handles no message until all have been sent.
     let store = StoreHandle::of(&store.unwrap().start_fair().into_addr());
     let [a] = register(&store, ["a"]).await;
     let text: Arc<str> = format!("\"{}\"", "x".repeat(1 << 20)).into();
@@ -345,8 +345,8 @@ async fn a_flood_is_refused_at_a_bound_and_lease_operations_pass_it() {
     let (answers, renewed) = join(inserts, renew).await;
     assert_eq!(renewed, Ok(Renewal::default()));
     let (inserted, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    // Each is of 1,025 units. 64 of them fill the bound; then a batch of 4 is committed at once, and
-    // makes room for 4.
+    // Each insert costs 1,025 units, so 64 fill the queue. A batch of 4 is then committed
+    // immediately, which makes room for 4 more.
     assert_eq!((inserted.len(), refused.len()), (68, 132));
     assert_eq!(refused[0], Err(StoreError::Busy("64 requests are queued".into())));
     let total = ask(&store, CountJobs).await.unwrap().total();
@@ -411,7 +411,7 @@ async fn people_and_other_programs_read_the_view() {
     }
 }
 
-/// The `WHEN`s of the view, as the file has them.
+/// Returns the `WHEN` clauses of the `job` view, as stored in the file.
 fn cases(connection: &Connection) -> String {
     let sql: String = connection
         .query_row("SELECT sql FROM sqlite_schema WHERE name = 'job'", [], |row| row.get(0))
@@ -496,7 +496,7 @@ async fn a_list_looks_at_a_bounded_number_of_jobs_a_request() {
         }
     };
     assert_eq!(pages().await, [vec![], vec![], vec![id(0)]]);
-    // Where jobs were removed there is nothing to look at.
+    // Deleted jobs do not count towards the scan limit.
     let gap = "DELETE FROM job_states WHERE seq BETWEEN 2 AND 30000";
     Connection::open(t.path()).unwrap().execute_batch(gap).unwrap();
     assert_eq!(pages().await, [vec![id(0)]]);
@@ -521,7 +521,8 @@ async fn a_job_that_comes_alone_costs_two_commits_of_a_few_small_pages() {
     assert!((6_000..18_000).contains(&bytes), "{bytes} bytes of the log a job");
 }
 
-/// The commits that a log holds: the last frame of each says how large the database is then.
+/// Counts the commits in a write-ahead log. Only the last frame of a commit has a nonzero database
+/// size.
 fn commits(log: &Path) -> usize {
     let log = fs::read(log).unwrap();
     let page_bytes = u32::from_be_bytes(log[8..12].try_into().unwrap()) as usize;
@@ -534,7 +535,7 @@ async fn callers_at_once_share_a_few_commits() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
     let store = SqliteStore::open(&path, &SqliteOptions::default()).unwrap();
-    // On this thread: the store sees no message before all have been sent.
+    // Run the store on this thread, so that it handles no message until all have been sent.
     let store = StoreHandle::of(&store.start_fair().into_addr());
     let [a] = register(&store, ["a"]).await;
     let empty = "PRAGMA wal_checkpoint(TRUNCATE)";
@@ -547,13 +548,13 @@ async fn callers_at_once_share_a_few_commits() {
     store.close().await;
 }
 
-/// SQLite begins the log again when 16 MB of it are in the database. These jobs write 60 MB.
+/// SQLite resets the write-ahead log after checkpointing 16 MB of it. These jobs write 60 MB.
 #[actix::test]
 async fn the_log_stays_short_through_a_hundred_thousand_jobs() {
     const LOG_BYTES_MAX: u64 = 32 << 20;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("jobs.db");
-    // No commit waits for the disk, but for those that move the log.
+    // With this setting, only checkpoints wait for an fsync.
     let options = SqliteOptions { durability: Durability::Normal, ..SqliteOptions::default() };
     let (store, arbiter) = start_sqlite(&path, &options);
     let [a] = register(&store, ["a"]).await;

@@ -1,4 +1,4 @@
-//! What the turns of actors write and announce in the stores that need no server.
+//! Tests the writes and notices that actors' turns cause in the memory and SQLite stores.
 
 use std::fs;
 

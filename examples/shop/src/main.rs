@@ -102,7 +102,7 @@ async fn place_order(
     Ok(web::Json(order))
 }
 
-/// Has the running service compute the revenue. This program starts no node.
+/// Prints the revenue, which the running service computes. This command starts no node.
 async fn print_revenue(url: &str) -> Result<(), Box<dyn Error>> {
     let client = Client::connect(Store::postgres(url)?).await?;
     let ticket = client.enqueue(Enqueue::new(&Revenue)).await?;

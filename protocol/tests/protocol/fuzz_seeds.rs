@@ -38,7 +38,7 @@ fn member(name: &str, state: MemberState) -> Member {
     }
 }
 
-/// Each seed by its name.
+/// Returns the name and bytes of each seed for the fuzz target `of`.
 fn seeds(of: &str) -> Vec<(&'static str, Vec<u8>)> {
     let sender = || Sender { node: node("a"), generation: Generation(2) };
     if of == "handshake" {

@@ -42,7 +42,7 @@ fn anything(_: ClosureId) -> bool {
     true
 }
 
-/// The slots of all that is hinted, in the order in which a worker claims them.
+/// Claims all hinted passes, and returns their slots in claim order.
 fn claims(
     heap: &Words,
     walker: &mut Walker,
@@ -52,7 +52,7 @@ fn claims(
     std::iter::from_fn(claim).map(|claim| claim.slot).collect()
 }
 
-/// Ends every claimed pass, and collects it.
+/// Completes and collects every claimed pass.
 fn finish(heap: &Words) {
     for slot in 0..heap.words.len() as u32 {
         let word = heap.state(slot);
@@ -63,8 +63,8 @@ fn finish(heap: &Words) {
     }
 }
 
-/// Where the ring's first hint and its first open cell are: head and tail may be behind, by less than
-/// the cells.
+/// Returns the positions of the ring's first hint and first free cell. The stored head and tail may
+/// lag behind these by less than one lap.
 fn ends(ring: &Ring<AtomicU64>) -> (u64, u64) {
     let cells = ring.cells.len() as u64;
     let behind = |from: &AtomicU64, stays: fn(bool, bool) -> bool| {
@@ -72,7 +72,7 @@ fn ends(ring: &Ring<AtomicU64>) -> (u64, u64) {
         let stays_at = |at: &u64| {
             let cell = ring.cells[(at % cells) as usize].load(Relaxed);
             let ahead = (cell >> 40).wrapping_sub(at / cells) & 0xff_ffff;
-            // A hint of the lap before: the ring is full.
+            // A hint from the previous lap means that the ring is full.
             ahead > 0x7f_ffff || stays(ahead == 0, cell & 0xf_ffff != 0)
         };
         (from..from + cells).find(stays_at).unwrap_or(from + cells)
@@ -135,12 +135,14 @@ mod order {
         let heap = heap(2, 4);
         let mut walker = Walker::default();
         heap.submit(0, call(RED));
-        // Killed between its hint and the tail.
+        // Simulate a submitter that was killed after writing its hint, but before advancing the
+        // tail.
         heap.high.tail.store(0, Relaxed);
         heap.submit(1, call(RED));
         assert_eq!(ends(&heap.high), (0, 2));
         assert_eq!(claims(&heap, &mut walker, anything), [0, 1]);
-        // Killed between the cells and the head.
+        // Simulate a worker that was killed after clearing the cells, but before advancing the
+        // head.
         heap.high.head.store(0, Relaxed);
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [0_u32; 0]);
         assert_eq!(ends(&heap.high), (2, 2));
@@ -182,8 +184,8 @@ mod order {
         assert_eq!(claims(&heap, &mut walker, anything), [2]);
     }
 
-    /// Hints of `blue` passes stand around those of passes that were taken back, until there is no
-    /// room.
+    /// Fills the ring with hints of `BLUE` passes, interleaved with stale hints of cancelled
+    /// passes.
     #[test]
     fn a_full_ring_makes_room_and_keeps_its_order() {
         let heap = heap(4, 8);
@@ -229,7 +231,8 @@ mod order {
         assert_eq!(claims(&heap, &mut Walker::default(), anything), [2]);
     }
 
-    /// A head that stays where nobody looks any more would in the end seem to be ahead.
+    /// If the head stayed behind all workers, wraparound would eventually make it appear to be
+    /// ahead.
     #[test]
     fn the_head_follows_workers_that_have_looked_past_it() {
         let heap = heap(2, 4);
@@ -251,7 +254,7 @@ mod order {
     }
 
     proptest! {
-        /// Laps are cut to 24 bits.
+        /// Lap numbers are truncated to 24 bits.
         #[test]
         fn order_holds_where_numbers_wrap(
             shift in 1u32..4,
@@ -283,7 +286,8 @@ mod order {
 mod recovery {
     use super::*;
 
-    /// Recovers; the slots poisoned, the slots announced.
+    /// Recovers the passes of `dead`. Returns the summary, the poisoned slots and the announced
+    /// slots.
     fn recover(heap: &Words, dead: WorkerIndex) -> (Recovered, Vec<u32>, Vec<u32>) {
         let (mut poisoned, mut announced) = (Vec::new(), Vec::new());
         let recovered = heap.board().recover(
@@ -295,8 +299,9 @@ mod recovery {
         (recovered, poisoned, announced)
     }
 
-    /// A dead worker's slots: one to be run again, one at its attempts' end, one done and perhaps not
-    /// announced; another worker's; one that waits.
+    /// Returns a board with five passes. The dead worker `FIRST` has three: one with attempts left,
+    /// one on its last attempt, and one that is done but perhaps unannounced. Another worker has
+    /// claimed the fourth, and the fifth is queued.
     fn after_a_death() -> Words {
         let heap = heap(5, 16);
         heap.submit(0, low(RED));
@@ -316,7 +321,7 @@ mod recovery {
         heap
     }
 
-    /// The first pass of a slot.
+    /// Returns the id of the first pass submitted in `slot`.
     fn pass(slot: u32) -> PassId {
         PassId { slot, generation: 1 }
     }
@@ -383,7 +388,7 @@ mod recovery {
         assert!(heap.board().complete(again));
     }
 
-    /// Makes a slot ready as a client does that is then killed.
+    /// Marks a slot ready without writing a hint, as if the client was killed in between.
     fn submit_unhinted(heap: &Words, slot: u32, call: Call) {
         heap.calls[slot as usize].store(call.to_bits(), Relaxed);
         let ready = heap.state(slot).ready().expect("the slot is free");
@@ -397,7 +402,7 @@ mod recovery {
         submit_unhinted(&heap, 1, call(RED));
         submit_unhinted(&heap, 2, low(RED));
         submit_unhinted(&heap, 5, call(RED));
-        // The hint of the pass before stands for none.
+        // The stale hint of the slot's previous pass does not count for the new pass.
         let before = heap.submit(3, call(RED));
         heap.board().take_back(3, before).expect("nobody has claimed it");
         submit_unhinted(&heap, 3, call(RED));
@@ -421,7 +426,7 @@ mod recovery {
         assert_eq!(scan(0..u32::MAX), None);
     }
 
-    /// The look may have passed the slot of the first before it was submitted.
+    /// A scan may already be past the first pass's slot when that pass is submitted.
     #[test]
     fn a_look_at_the_slots_does_not_overtake_what_is_hinted() {
         let heap = heap(4, 8);
@@ -483,7 +488,7 @@ mod sleepers {
     }
 }
 
-/// Words as a fault leaves them: any bits, or nearly right ones.
+/// Generates corrupt words, which are either random or almost valid.
 fn word() -> impl Strategy<Value = u64> {
     let nearly = (0u64..5, 0u64..4, 0u64..3, 0u64..4).prop_map(|(state, attempt, worker, low)| {
         state << 60 | attempt << 54 | worker << 40 | low << 20 | low
@@ -544,7 +549,7 @@ proptest! {
 /// One step of a process.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A client submits, and leaves a hint unless it is killed before.
+    /// A client submits a pass. If `hinted` is false, it is killed before it writes the hint.
     Submit {
         client: usize,
         call: Call,
@@ -556,12 +561,12 @@ enum Step {
     Collect {
         client: usize,
     },
-    /// A worker claims, from a hint or from the slots.
+    /// A worker claims a pass, by following a hint or by scanning the slots.
     Claim {
         worker: usize,
         hinted: bool,
     },
-    /// It writes its reply, and tells the client unless it is killed before.
+    /// A worker writes its reply, and then either notifies the client or is killed.
     Complete {
         worker: usize,
         told: bool,
@@ -604,11 +609,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// How a pass ended.
+/// The outcome of a pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     TakenBack,
-    /// The token of the run whose reply was read.
+    /// Contains the fencing token of the attempt whose reply was read.
     Returned(u64),
     Poisoned,
 }
@@ -622,19 +627,19 @@ struct Worker {
 
 const POISON: u64 = u64::MAX;
 
-/// Processes on one board, and what became of every pass.
+/// Simulated processes that share one board, and the outcome of every pass.
 struct World {
     heap: Words,
     replies: Vec<u64>,
     completions: Vec<AtomicU64>,
     workers: [Worker; WORKERS],
-    /// Accepted passes with how often a worker may die of each.
+    /// The maximum number of attempts of each accepted pass.
     accepted: BTreeMap<PassId, u8>,
     deaths: BTreeMap<PassId, u8>,
     outcomes: BTreeMap<PassId, Outcome>,
 }
 
-/// The first worker lacks a closure.
+/// Returns a predicate for the closures that `worker` can run. Worker 0 can only run `RED`.
 fn knows(worker: usize) -> impl Fn(ClosureId) -> bool + Copy {
     move |closure| worker > 0 || closure == RED
 }
@@ -766,7 +771,7 @@ impl World {
         self.workers[worker] = Worker::default();
     }
 
-    /// All go on until nothing is left. Every pass has ended, as it had to.
+    /// Runs all remaining passes, and asserts that each pass had the expected outcome.
     fn settle(&mut self) {
         for worker in 0..WORKERS {
             self.complete(worker, true);
@@ -803,8 +808,8 @@ fn tell(heap: &Words, completions: &[AtomicU64], slot: u32) {
 }
 
 proptest! {
-    /// Whatever clients, workers and their deaths do, every pass that was accepted ends once, with
-    /// its own reply, and is poisoned only if it cost all its attempts.
+    /// In any sequence of operations and crashes, every accepted pass finishes once, with its own
+    /// reply. It is poisoned only after using all its attempts.
     #[test]
     fn every_accepted_pass_ends_once(steps in prop::collection::vec(step(), 1..200)) {
         let mut world = World::new();

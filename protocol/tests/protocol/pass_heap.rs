@@ -9,7 +9,8 @@ use meshwork_protocol::passes::ring::{HintRing, Slots};
 use meshwork_protocol::passes::slot::SlotWord;
 use meshwork_protocol::passes::{Priority, WorkerIndex};
 
-/// Slots without payloads, both rings, the sleepers.
+/// A board's memory: pass slots without payloads, both hint rings, and the bitmap of sleeping
+/// workers.
 pub(crate) struct Heap<W> {
     pub(crate) words: Vec<W>,
     pub(crate) calls: Vec<W>,
@@ -26,7 +27,7 @@ pub(crate) struct Ring<W> {
 }
 
 impl<W: AtomicWord> Ring<W> {
-    /// An empty ring in which everything before this position has been dequeued.
+    /// Creates an empty ring whose head and tail are at `position`.
     fn at(position: u64, cells: usize, word: &impl Fn(u64) -> W) -> Self {
         let cell = |index: usize| {
             let turns = u64::from((index as u64) < position % cells as u64);
@@ -50,7 +51,7 @@ impl<W: AtomicWord> Ring<W> {
 }
 
 impl<W: AtomicWord> Heap<W> {
-    /// Free slots, and empty rings that begin at `position`.
+    /// Creates a heap with free slots, and empty rings that start at `position`.
     pub(crate) fn new(slots: u32, cells: usize, position: u64, word: impl Fn(u64) -> W) -> Self {
         Self {
             words: (0..slots).map(|_| word(0)).collect(),
@@ -61,7 +62,7 @@ impl<W: AtomicWord> Heap<W> {
         }
     }
 
-    /// As many words of another kind, made from these.
+    /// Copies the heap, converting each atomic word with `word`.
     pub(crate) fn map<V>(&self, word: impl Fn(&W) -> V) -> Heap<V> {
         Heap {
             words: self.words.iter().map(&word).collect(),
@@ -72,12 +73,12 @@ impl<W: AtomicWord> Heap<W> {
         }
     }
 
-    /// The board over them.
+    /// Returns a board backed by this memory.
     pub(crate) fn board(&self) -> Board<'_, Self> {
         Board { memory: self }
     }
 
-    /// Every slot is free, and passes go round the ring as if nothing had happened.
+    /// Asserts that the slots are free, and that new passes can still cycle through the whole ring.
     pub(crate) fn assert_works(&self, call: Call) {
         let mut walker = Walker::default();
         for round in 0..=2 * self.high.cells.len() as u32 {
@@ -91,12 +92,13 @@ impl<W: AtomicWord> Heap<W> {
         }
     }
 
-    /// A slot's word.
+    /// Returns the state word of `slot`.
     pub(crate) fn state(&self, slot: u32) -> SlotWord {
         SlotWord::from_bits(self.word(slot).load(Relaxed))
     }
 
-    /// Writes a call into a free slot and publishes it, as its owner does. The word it has then.
+    /// Writes a call into a free slot and publishes it, as a client would. Returns the slot's new
+    /// state word.
     pub(crate) fn submit(&self, slot: u32, call: Call) -> SlotWord {
         let free = self.state(slot);
         self.call(slot).store(call.to_bits(), Relaxed);

@@ -28,19 +28,19 @@ use meshwork_protocol::passes::{ClosureId, Priority, WorkerIndex};
 use meshwork_test_support::sized;
 
 loom::thread_local! {
-    /// Steps that this thread has left to live; `None`: no end.
+    /// The number of steps until this thread is killed, or `None` if it is never killed.
     static STEPS_LEFT: StdCell<Option<u32>> = StdCell::new(None);
 }
 
-/// What a thread's stack unwinds with when it is killed.
+/// The panic payload that unwinds a killed thread.
 struct Killed;
 
-/// A word that the checker watches, each access to which is a step.
+/// An atomic word that loom tracks. Each access counts as one step.
 struct Word {
     value: AtomicU64,
-    /// Changed beside each access, so that the checker tries both orders of any two. By itself it
-    /// remembers one access to a word, and a thread that reads before it writes hides from it that
-    /// another read first (<https://github.com/tokio-rs/loom/issues/166>).
+    /// Written on every access, so that loom tries both orders of any two accesses. Loom remembers
+    /// only one access per word, so a thread that reads and then writes would otherwise hide
+    /// another thread's earlier read (<https://github.com/tokio-rs/loom/issues/166>).
     order: AtomicU64,
 }
 
@@ -90,13 +90,13 @@ impl AtomicWord for Word {
         self.step().fetch_and(bits, order)
     }
 
-    /// The checker takes `SeqCst` accesses for `AcqRel`.
+    /// Adds a fence, because loom treats `SeqCst` accesses as `AcqRel`.
     fn order_after_write() {
         fence(SeqCst);
     }
 }
 
-/// Before which of its steps a thread is killed, and whether it ever was.
+/// The step before which a thread is killed, and whether any interleaving reached that step.
 #[derive(Clone)]
 struct Fate {
     steps: u32,
@@ -104,7 +104,7 @@ struct Fate {
 }
 
 impl Fate {
-    /// Runs this until it ends or is killed; `None` if it was.
+    /// Runs `body` and returns its result, or `None` if it reaches the kill point first.
     fn befall<T>(&self, body: impl FnOnce() -> T) -> Option<T> {
         STEPS_LEFT.with(|left| left.set(Some(self.steps)));
         let end = catch_unwind(AssertUnwindSafe(body));
@@ -120,14 +120,14 @@ impl Fate {
     }
 }
 
-/// Runs the model in every order, but for those in which threads are preempted more often than this.
-/// How many orders there were.
+/// Runs the model in every interleaving with at most `preemptions` preemptions. Returns the number
+/// of interleavings.
 fn in_every_order(preemptions: Option<usize>, model: impl Fn() + Send + Sync + 'static) -> usize {
     let orders = Arc::new(AtomicUsize::new(0));
     let count = orders.clone();
     let start = std::time::Instant::now();
     let mut checker = loom::model::Builder::new();
-    // Each further preemption multiplies the orders by about ten.
+    // Each additional preemption multiplies the number of interleavings by about ten.
     checker.preemption_bound = sized(Some(if preemptions.is_some() { 1 } else { 2 }), preemptions);
     checker.max_branches = 10_000;
     checker.check(move || {
@@ -139,8 +139,8 @@ fn in_every_order(preemptions: Option<usize>, model: impl Fn() + Send + Sync + '
     orders
 }
 
-/// Runs the model in every order with a thread killed before each of its steps, until there is no
-/// order left in which it is.
+/// Runs the model in every interleaving for each kill point, starting at step 0. Stops at the first
+/// kill point that no interleaving reaches.
 fn killed_at_every_step(
     preemptions: Option<usize>,
     model: impl Fn(&Fate) + Clone + Send + Sync + 'static,
@@ -160,13 +160,13 @@ fn killed_at_every_step(
 
 const FIRST: WorkerIndex = WorkerIndex(1);
 const SECOND: WorkerIndex = WorkerIndex(2);
-/// Cleans up when all threads of a model have ended.
+/// The worker that runs the remaining passes after all threads of a model have exited.
 const LAST: WorkerIndex = WorkerIndex(3);
 
 const RED: ClosureId = ClosureId(1);
 const BLUE: ClosureId = ClosureId(2);
 
-/// What a reply is over its argument.
+/// The amount that a worker adds to an argument to compute the reply.
 const REPLY: u64 = 100;
 const POISON: u64 = 999;
 
@@ -178,7 +178,7 @@ fn anything(_: ClosureId) -> bool {
     true
 }
 
-/// Slots with what is in them, and the words of the one client that owns them.
+/// Pass slots with their payloads, and the atomic words of the client that owns them.
 struct Host {
     heap: Heap<Word>,
     arguments: Vec<Cell<u64>>,
@@ -216,7 +216,7 @@ impl Host {
         self.heap.submit(slot, call)
     }
 
-    /// Runs a claimed pass. Its argument, and whether its client is to be woken.
+    /// Runs a claimed pass. Returns its argument, and whether its client must be woken.
     fn run(&self, claim: Claim) -> (u64, bool) {
         let argument = self.arguments[claim.slot as usize].get();
         self.replies[claim.slot as usize].set(argument + REPLY);
@@ -228,19 +228,19 @@ impl Host {
         self.board().announce(&self.completions, 1 << slot, &self.sleeping)
     }
 
-    /// Runs the next hinted pass. Its argument.
+    /// Runs the next hinted pass, and returns its argument.
     fn work(&self, walker: &mut Walker, worker: WorkerIndex) -> Option<u64> {
         let claim = self.board().claim(walker, worker, anything)?;
         Some(self.run(claim).0)
     }
 
-    /// Runs what is hinted, in the order in which it is found.
+    /// Runs all hinted passes, and returns their arguments in claim order.
     fn work_off(&self, worker: WorkerIndex) -> Vec<u64> {
         let mut walker = Walker::default();
         std::iter::from_fn(|| self.work(&mut walker, worker)).collect()
     }
 
-    /// Runs what waits, hinted or not.
+    /// Runs all queued passes, including those without a hint.
     fn work_off_unhinted(&self, worker: WorkerIndex) -> Vec<u64> {
         let mut walker = Walker::default();
         std::iter::from_fn(|| {
@@ -261,7 +261,7 @@ impl Host {
         )
     }
 
-    /// Collects what the client was told of. The replies, by slot.
+    /// Collects the announced passes, and returns the slot and reply of each.
     fn collect(&self) -> Vec<(u32, u64)> {
         if self.completions.load(SeqCst) == 0 {
             return Vec::new();
@@ -277,7 +277,8 @@ impl Host {
         .collect()
     }
 
-    /// Goes on where no other thread is left, on words that nobody watches: it is much faster.
+    /// Asserts that the board still works after all other threads have exited. Uses a copy that
+    /// loom does not track, which is much faster.
     fn still_works(&self) {
         let words =
             self.heap.map(|word| std::sync::atomic::AtomicU64::new(word.value.load(Relaxed)));
@@ -285,7 +286,7 @@ impl Host {
     }
 }
 
-/// Starts a thread of a process.
+/// Spawns a thread that represents another process.
 fn spawn<T: 'static>(host: &Rc<Host>, body: impl FnOnce(&Host) -> T + 'static) -> JoinHandle<T> {
     let host = host.clone();
     thread::spawn(move || body(&host))
@@ -343,7 +344,7 @@ fn a_submitter_killed_at_any_step_is_in_nobodys_way() {
         end(other);
         ran.extend(host.work_off(SECOND));
         assert!(ran.contains(&6), "the other's pass waits");
-        // What waits now was made ready and not hinted, and is hinted by the watchdog.
+        // A pass that is still ready never got a hint, so the watchdog adds one.
         let unhinted = host.heap.state(0).is_ready();
         assert_eq!(host.board().rehint(host.all()), u32::from(unhinted));
         ran.extend(host.work_off(LAST));
@@ -399,8 +400,8 @@ fn a_recoverer_killed_at_any_step_is_followed_by_another() {
     killed_at_every_step(Some(3), |fate| {
         let host = Host::new(3, 4);
         let mut walker = Walker::default();
-        // Killed while it ran its first, its last attempt of the second, and before it told of the
-        // third.
+        // The worker dies with three passes: one running, one on its last attempt, and one done but
+        // unannounced.
         host.submit(0, 5);
         host.submit_call(1, 6, Call { attempts: 1, ..call(RED) });
         host.submit(2, 7);
@@ -421,7 +422,8 @@ fn a_recoverer_killed_at_any_step_is_followed_by_another() {
         end(killed);
         host.recover(FIRST);
         let mut ran = end(worker);
-        // The first recoverer may have been killed between a pass's word and its hint.
+        // The first recoverer may have been killed after requeueing a pass, but before writing its
+        // hint.
         ran.extend(host.work_off_unhinted(LAST));
         assert_eq!(ran, [5]);
         assert_eq!(host.collect(), [(0, 5 + REPLY), (1, POISON), (2, 7 + REPLY)]);
@@ -429,14 +431,15 @@ fn a_recoverer_killed_at_any_step_is_followed_by_another() {
     });
 }
 
-/// How a worker's look for work ended.
+/// The state of a worker after it has polled for work.
 enum Rest {
-    /// With a pass that does not end, and a worker that was woken in its place.
+    /// The worker runs a pass that never finishes. Contains the worker to which it forwarded its
+    /// wake-up, if any.
     Busy(Option<WorkerIndex>),
     Asleep,
 }
 
-/// One look for work before the worker announces its sleep and one after.
+/// Polls for work once before the worker announces that it sleeps, and once after.
 fn look_and_sleep(
     host: &Host,
     worker: WorkerIndex,
@@ -487,7 +490,8 @@ fn a_worker_woken_for_a_pass_while_it_takes_another_wakes_the_next() {
     in_every_order(None, || {
         let host = Host::new(2, 4);
         host.board().fall_asleep(SECOND);
-        // Its submitter was killed before it woke anyone, and the first worker has just looked.
+        // This pass arrives just after the first worker polled, and its submitter is killed before
+        // waking a worker.
         host.submit(0, 5);
         let first = spawn(&host, |host| {
             let mut walker = Walker::default();
@@ -537,7 +541,8 @@ fn a_client_that_looks_at_the_slot_sees_the_reply() {
         if let Some(done) = host.board().done(0) {
             assert_eq!(host.replies[0].get(), 5 + REPLY);
             host.board().collect(0, done).expect("it is done");
-            // The worker's bit, of the pass before, stands for none now.
+            // The completion bit that the worker sets for the previous pass must not count for this
+            // one.
             host.submit(0, 6);
             host.collect();
         }
@@ -571,7 +576,7 @@ fn a_call_is_taken_back_or_claimed_and_its_hint_stands_for_no_other() {
     });
 }
 
-/// A ring with two hints, of passes that wait for a worker that knows blue, and no room.
+/// Returns a host whose ring is full with the hints of two `BLUE` passes.
 fn full_of_blue(slots: u32) -> Rc<Host> {
     let host = Host::new(slots, 2);
     host.submit_call(0, 5, call(BLUE));
@@ -625,7 +630,8 @@ fn two_that_make_room_at_once_lose_no_pass() {
 fn a_submitter_killed_while_it_makes_room_loses_no_pass() {
     killed_at_every_step(Some(3), |fate| {
         let host = Host::new(3, 2);
-        // What was taken back leaves a hint that makes room, behind one that is good.
+        // The ring holds a valid hint, followed by a cancelled pass's stale hint, which can be
+        // dropped to make room.
         host.submit_call(0, 5, call(BLUE));
         let ready = host.submit(1, 6);
         host.board().take_back(1, ready).expect("nobody has claimed it");
@@ -691,7 +697,8 @@ fn submitters_and_a_worker_go_round_a_ring_of_two() {
     });
 }
 
-/// Two words of completions, each for two slots; the first slot of each may have a bit of an earlier pass.
+/// Two completion words, each covering two slots. The bit of each word's first slot may be left
+/// over from an earlier pass.
 struct TwoWords {
     words: [Word; 2],
     done: [[Word; 2]; 2],

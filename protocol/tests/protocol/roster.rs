@@ -1,4 +1,5 @@
-//! Pages of actors are complete, and their cost does not depend on the actors that they skip.
+//! Tests that actor listings are complete, and that a page's cost does not depend on the actors
+//! that it skips.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use meshwork_protocol::durable::roster::{ActorCursor, ActorQuery, Listing};
 use meshwork_protocol::store::roster::{ActorRow, Position};
 use meshwork_protocol::store::turns::State;
 
-/// Lists all pages of actors with records of `bytes`. Returns the actors, and each page's number of requests.
+/// Lists all pages of actors whose records are `bytes` long. Returns the actors, and the number of
+/// requests for each page.
 fn list(
     keys: &BTreeSet<Position>,
     query: &ActorQuery,

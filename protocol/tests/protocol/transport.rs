@@ -1,4 +1,5 @@
-//! Keys, sealed datagrams and handshakes, without a socket. `tests/mesh/hostile` of the root crate attacks real nodes.
+//! Tests keys, sealed datagrams and handshakes without a socket. `tests/mesh/hostile` in the root
+//! crate attacks real nodes.
 
 use std::net::SocketAddr;
 
@@ -46,7 +47,7 @@ impl Node {
         Self { local: Local { port: Port::Steal, mesh: mesh(), me, keyring }, datagrams }
     }
 
-    /// A node whose wire version is higher than this build's by `versions`.
+    /// Creates a node whose wire version is `versions` higher than this build's.
     fn ahead(name: &str, keyring: Keyring, versions: u8) -> Self {
         Self::with_version(name, keyring, WireVersion::ahead(versions))
     }
@@ -81,7 +82,8 @@ fn pair() -> [Node; 2] {
     ["a", "b"].map(|name| Node::new(name, keyring(&[1])))
 }
 
-/// A whole handshake; `path` sees the payload of each of its three frames, and may change it. A refusal reaches `a`.
+/// Runs a full handshake, letting `path` inspect and modify the payload of each of its three
+/// frames. If `b` rejects the handshake, the rejection is delivered to `a`.
 fn handshake_over(
     a: &Local,
     b: &Local,
@@ -117,7 +119,8 @@ fn recording(a: &Node, b: &Node) -> Vec<Vec<u8>> {
     frames
 }
 
-/// The bytes, of wire version 5, were computed by other implementations: libsodium, and Python's `hmac` and `noiseprotocol`.
+/// The expected bytes are for wire version 5. They were computed independently, with libsodium and
+/// with Python's `hmac` and `noiseprotocol`.
 #[test]
 fn golden_bytes() {
     assert_eq!(key(1).id().to_string(), "9bed24fb");
@@ -159,7 +162,8 @@ fn a_key_is_read_from_base64_and_shown_by_its_id_alone() {
     assert_eq!(Keyring::new([1, 2, 1].map(key)).unwrap_err(), KeyringError::Twice(key(1).id()));
 }
 
-/// serf 579. The second key has the first one's byte in headers, as one of 255 has.
+/// See serf issue 579. Both keys are identified by the same header byte, which happens for one pair
+/// in 255.
 #[test]
 fn nodes_one_stage_apart_understand_each_other_and_a_skipped_stage_fails_the_handshake() {
     let (old, new) = (key(1), lookalike(&key(1)));
@@ -340,7 +344,7 @@ fn neither_new_names_nor_new_addresses_pass_the_rate() {
     };
     assert_eq!(passed(2 * SOURCE_RATE_MAX, |n| n, |_| (1, 1)), SOURCE_RATE_MAX);
     assert_eq!(passed(2 * SOURCE_RATE_MAX, |_| 1, |n| (n, 1)), SOURCE_RATE_MAX);
-    // A share is counted in whole microseconds.
+    // The rate limiter rounds its interval down to whole microseconds.
     let of_machine = 1_000_000 / (1_000_000 / MACHINE_RATE_MAX);
     assert_eq!(passed(of_machine + 1_000, |n| n % 99, |n| (1, n % 99)), of_machine);
 }
@@ -378,7 +382,8 @@ fn a_recorded_handshake_convinces_neither_side_nor_the_other_port() {
 #[test]
 fn frames_of_any_length_open_whole_in_order_once() {
     let [a, b] = pair();
-    // Around the ends of the first two records: a text's length takes 3 bytes, then 5.
+    // These lengths straddle the ends of the first two records. The string's length prefix takes 3
+    // bytes at the first boundary, and 5 at the second.
     for length in [0, 1, 65_515, 65_516, 65_517, 131_032, 131_033, 131_034, 1_000_000] {
         let [mut near, mut far] = handshake(&a, &b).unwrap();
         let text = "x".repeat(length);

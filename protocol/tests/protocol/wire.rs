@@ -38,7 +38,7 @@ fn node_id() -> impl Strategy<Value = NodeId> {
         .prop_map(|text| NodeId::new(text).expect("visible text"))
 }
 
-/// Numbers of every encoded width.
+/// Generates numbers of every encoded width.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         0..251_u64,
@@ -81,7 +81,7 @@ fn member() -> impl Strategy<Value = Member> {
             steal,
             handlers: HandlersDigest(handlers),
             accusers: accusers.into_iter().collect(),
-            // Datagrams leave out those of others.
+            // Datagrams only carry the tags of members that are alive.
             tags: if state == MemberState::Alive {
                 Tags::new([("k", tag)]).expect("it is visible and short")
             } else {
@@ -227,7 +227,7 @@ fn widest_name(i: usize) -> NodeId {
     NodeId::new(format!("{i:0>NAME_BYTES_MAX$}")).expect("as long as a name may be")
 }
 
-/// Without accusers and tags.
+/// Returns the largest possible member record that has no accusers or tags.
 fn plain_member(i: usize) -> Member {
     Member { accusers: Accusers::default(), tags: Tags::default(), ..widest_member(i) }
 }
@@ -243,7 +243,8 @@ fn widest_member(i: usize) -> Member {
         steal: addr,
         handlers: HandlersDigest(u64::MAX),
         accusers: (0..ACCUSERS_MAX).map(widest_name).collect(),
-        // The number of tags, a key, and three bytes for the length of its value.
+        // Six bytes are overhead: one for the tag count, two for the key and three for the value's
+        // length.
         tags: Tags::new([("k", "v".repeat(TAGS_BYTES_MAX - 6))]).expect("as long as tags may be"),
     }
 }
@@ -275,8 +276,8 @@ fn malformed<T>(result: Result<T, DatagramError>) -> String {
     }
 }
 
-/// Every strict prefix is refused, as is anything that follows; a changed bit gives another message
-/// or none.
+/// Checks that truncated or extended `bytes` are rejected, and that they no longer decode to
+/// `message` once a bit is flipped.
 fn damaged_is_refused<T>(
     message: &T,
     bytes: &[u8],
@@ -335,7 +336,8 @@ proptest! {
     #[test]
     fn random_bytes_do_no_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(from_clear(MESH, &bytes).is_err());
-        // Behind a good header they may be a message by chance, and then read back as one.
+        // With a valid header, random bytes may happen to form a message, which must then
+        // round-trip.
         if let Ok(datagram) = from_clear(MESH, &to_clear(MESH, &bytes)) {
             prop_assert_eq!(from_clear(MESH, &to_clear(MESH, &codec::encode(&datagram))), Ok(datagram));
         }
@@ -344,7 +346,7 @@ proptest! {
         let _ = decode_frame::<StealFrame>(&bytes);
     }
 
-    /// What fits goes in, what does not is left out, and the measure is exact.
+    /// The writer accepts exactly the items that fit, and reports its remaining space accurately.
     #[test]
     fn a_writer_fills_its_budget_and_no_more(
         from in sender(),
@@ -397,8 +399,8 @@ proptest! {
         }
     }
 
-    /// Whatever comes, a reader ends with a message made of frames in their order, or with an error,
-    /// and takes nothing after either.
+    /// For any sequence of frames, a reader yields either a message built from correctly ordered
+    /// frames, or an error. It accepts no frames after that.
     #[test]
     fn readers_take_no_frame_out_of_place(frames in prop::collection::vec(gossip_frame(), 1..6)) {
         let mut reader = RequestReader::default();
@@ -518,21 +520,21 @@ fn the_header_says_why_a_datagram_is_not_for_this_node() {
     assert!(matches!(from_clear(MESH, &good), Err(DatagramError::Decode(_))));
 }
 
-/// Fails at the length, not after reading, or reserving, what it announces.
+/// Decoding must fail at the length prefix, before it reads or allocates that many items.
 #[test]
 fn an_announced_length_is_not_believed() {
     let long = [0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
     let behind = |start: &[u8]| to_clear(MESH, &[start, &long].concat());
-    // Sender "a", generation 0, Leave; then the updates.
+    // Sender "a", generation 0 and `Leave`, followed by a huge number of updates.
     let updates = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 5])));
     assert!(updates.contains("a list of at most 250"), "{updates}");
-    // No updates; then the loads.
+    // No updates, followed by a huge number of load reports.
     let loads = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 5, 0])));
     assert!(loads.contains("a list of at most 250"), "{loads}");
-    // Finished; then the ids.
+    // `Finished`, followed by a huge number of job ids.
     let ids = malformed(from_clear(MESH, &behind(&[1, b'a', 0, 8])));
     assert!(ids.contains("a list of at most 64"), "{ids}");
-    // The sender's name.
+    // A huge length for the sender's name.
     assert_eq!(malformed(from_clear(MESH, &behind(&[]))), "LimitExceeded");
 
     let frame = |start: &[u8]| decode_frame::<GossipFrame>(&[start, &long].concat());
@@ -545,14 +547,15 @@ fn an_announced_length_is_not_believed() {
     }
 }
 
-/// The texts announce a petabyte, and the limit allows it: were it reserved, the test would not end.
+/// Each string claims to be a petabyte long, which the limit allows. The test could not finish if
+/// the decoder allocated that much.
 #[test]
 fn a_text_is_read_from_the_bytes_that_are_there() {
     const NO_LIMIT: usize = 1 << 60;
     let text = |announced: u64| [&[0xfd][..], &announced.to_le_bytes(), b"a"].concat();
     let name = codec::decode::<NodeId, NO_LIMIT>(&text(1 << 50)).unwrap_err();
     assert!(name.to_string().contains("UnexpectedEnd"), "{name}");
-    // A job's id and handler; then the arguments, or empty arguments and the key.
+    // After the job's id and handler, the huge string is either the arguments or the key.
     for after in [&b""[..], &[0, 1]] {
         let job = [&[0xff; 16][..], &[1, b'h'], after, &text(1 << 50)].concat();
         let job = codec::decode::<JobSpec, NO_LIMIT>(&job).unwrap_err();
@@ -647,7 +650,7 @@ fn a_frame_too_long_is_neither_sent_nor_read() {
     assert_eq!(frame_len([0, 0x10, 0, 0]), Ok(FRAME_BYTES_MAX));
     assert_eq!(frame_len([0, 0x10, 0, 1]), Err(StreamError::TooLong(FRAME_BYTES_MAX + 1)));
     assert_eq!(frame_len([0xff; 4]), Err(StreamError::TooLong(u32::MAX as usize)));
-    // "GET " by someone who took the port for a web server.
+    // An HTTP request from a client that mistook the port for a web server.
     assert_eq!(frame_len(*b"GET "), Err(StreamError::TooLong(0x4745_5420)));
     let text = "x".repeat(FRAME_BYTES_MAX);
     assert_eq!(encode_frame(&text), Err(StreamError::TooLong(FRAME_BYTES_MAX + 5)));
@@ -670,7 +673,8 @@ fn the_largest_offers_fit_a_frame() {
     assert!(bytes.len() < FRAME_BYTES_MAX / 32, "{} bytes", bytes.len());
     assert_eq!(decode_frame(&bytes[FRAME_HEADER_BYTES..]), Ok(named));
 
-    // A job whose arguments just travel inline, with everything else at its widest.
+    // A job with the largest arguments that are sent inline, and every other field at its maximum
+    // size.
     let spec = JobSpec {
         id: claim.job,
         handler: HandlerName::new("h".repeat(NAME_BYTES_MAX)).unwrap(),

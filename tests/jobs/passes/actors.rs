@@ -75,7 +75,7 @@ async fn passes_are_taken_back_by_a_message_and_end_for_who_submitted_them() {
     let one = submitter.send(Submit(Pass::named("echo", b"".as_slice()).tag(7)));
     let several = submitter.send(SubmitBatch(numbered(3)));
     let cancel = async {
-        // Behind the two in the same mailbox.
+        // These messages queue behind both submissions in the submitter's actix mailbox.
         let tagged = [7, 1].map(|tag| submitter.send(Cancel(tag)));
         let cancelled = futures_util::future::join_all(tagged).await;
         passes.workers().registry().register("echo", |_| Ok::<_, String>([])).unwrap();
@@ -125,7 +125,7 @@ async fn a_closure_and_workers_can_come_later() {
     passes.shutdown(Duration::from_secs(5)).await;
 }
 
-/// An actor that is told of events.
+/// An actor that forwards pass events to a channel.
 struct Watcher(tokio::sync::mpsc::UnboundedSender<PassDelivery>);
 
 impl Actor for Watcher {
@@ -159,7 +159,7 @@ async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
     };
     assert_eq!((seen.name.as_str(), seen.process.pid), ("other", other.pid()));
 
-    // Nobody lives to see the end of this one.
+    // This pass runs until its worker is killed.
     let endless = [0u64.to_le_bytes(), u64::MAX.to_le_bytes()].concat();
     let endless = Pass::named("count_primes", endless).attempts(2);
     let first = passes.client().submit(&endless).unwrap();
@@ -187,12 +187,12 @@ async fn watchers_are_told_who_comes_and_goes_and_what_becomes_of_passes() {
     assert_eq!((counters.requeued, counters.poisoned), (1, 1));
 
     let report = watchdog.send(ScanNow).await.unwrap().unwrap();
-    // The lock of the worker that is left, and that of the client.
+    // The scan probes two locks: the remaining worker's and the client's.
     assert_eq!(report, ReclaimReport { probed: 2, ..ReclaimReport::default() });
     let mut events = passes.events();
     assert_eq!(events.next().await, Some(Delivery::Snapshot(WorkersPresent([own.clone()].into()))));
     passes.shutdown(Duration::from_secs(5)).await;
-    // It ends with the watchdog, which may see the worker go before it stops itself.
+    // The stream closes when the watchdog stops. The watchdog may report the worker's exit first.
     let last: Vec<_> = events.collect().await;
     assert!(
         last.iter().all(|it| *it == Delivery::Event(PassEvent::WorkerLost(own.clone()))),
@@ -212,7 +212,8 @@ async fn leaving_waits_for_what_runs_and_leaves_what_waits() {
     client.submit(&Pass::named("echo", b"later".as_slice()).tag(2)).unwrap();
 
     let let_go = async {
-        // Behind what `leave` sends to the same actor: by then the worker has been told.
+        // This message queues behind the shutdown's message to the same actor, so the reply proves
+        // that the worker was asked to stop.
         passes.workers().address().send(AddWorkers(0)).await.unwrap().unwrap();
         go.send(()).unwrap();
     };
@@ -226,11 +227,11 @@ async fn leaving_waits_for_what_runs_and_leaves_what_waits() {
 
     drop(passes);
     let clients = || PassHost::look(directory.path()).unwrap().clients;
-    // The thread that collects may be the last that has the client.
+    // The collector thread may still hold a reference to the client.
     while clients()[0].state != Presence::Left {
         tokio::task::yield_now().await;
     }
-    // The next of its name runs it, and gets it.
+    // The next instance with the same name runs the queued pass and receives its reply.
     let passes = builder(directory.path()).registry(echo()).workers(1).start().await.unwrap();
     let end = passes.client().recv().await.unwrap();
     assert_eq!((end.tag, end.outcome), (2, PassOutcome::Returned(b"later".as_slice().into())));
@@ -242,7 +243,7 @@ async fn progress_reaches_the_submitter_whole_and_ends_with_its_pass() {
     let directory = tempfile::tempdir().unwrap();
     let (registry, is_enough) = (PassRegistry::new(), Arc::new(AtomicBool::new(false)));
     let (begun, go) = hold(&registry);
-    // Of any length up to more than is kept, and cut between characters.
+    // Notes vary in length. Some exceed the limit, and must be truncated at a character boundary.
     let note = |step: u64| format!("{step}é").repeat(step as usize % 60);
     let stop = Arc::clone(&is_enough);
     let registered = registry.register("count", move |call| {

@@ -26,7 +26,7 @@ fn one_process_submits_to_its_own_workers() {
 #[test]
 fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
     let folder = tempfile::tempdir().unwrap();
-    // Made by the first process that opens it.
+    // The first process that opens the directory creates it.
     let directory = folder.path().join("primes").display().to_string();
     let worker = example("passes_worker");
     let mut coordinator = Program::start(&example("passes_coordinator"), &[&directory, "100"]);
@@ -47,7 +47,7 @@ fn a_coordinator_gets_everything_back_from_workers_of_which_one_is_killed() {
     assert!(returned.starts_with("all 100 returned, "), "{returned}");
     assert_eq!(primes, "there are 148933 primes below 2000000");
 
-    // The workers tidy up after the coordinator, and leave when they are told to.
+    // The workers clean up after the coordinator, and exit on SIGTERM.
     let look = || PassHost::look(directory.as_ref()).unwrap();
     while !look().clients.is_empty() {
         std::thread::yield_now();

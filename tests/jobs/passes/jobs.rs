@@ -19,7 +19,7 @@ fn passes(directory: &Path) -> PassesBuilder {
     Passes::builder(directory).name("node").no_worker_after(Duration::from_secs(600))
 }
 
-/// A node that tries again soon.
+/// Returns a builder for a node with a short retry backoff.
 fn node(directory: &Path) -> MeshBuilder {
     let options = || JobOptions::new().backoff(SOON, SOON);
     Mesh::builder("a")
@@ -49,7 +49,7 @@ impl Workers {
     }
 }
 
-/// Awaits that this number of workers are there.
+/// Waits until `workers` workers have joined.
 async fn joined(mesh: &Mesh, workers: usize) {
     let mut events = mesh.passes().unwrap().events();
     let mut joined = 0;
@@ -62,7 +62,7 @@ async fn joined(mesh: &Mesh, workers: usize) {
     }
 }
 
-/// What failed in each attempt, up to the last.
+/// Collects the error of each attempt until the job finishes.
 async fn failures(events: impl Stream<Item = JobDelivery> + Unpin) -> Vec<String> {
     let ends = events.filter_map(|delivery| {
         std::future::ready(match delivery {
@@ -81,13 +81,13 @@ async fn failures(events: impl Stream<Item = JobDelivery> + Unpin) -> Vec<String
     failures
 }
 
-/// Ends the node, and sees that nothing of it is left in the directory.
+/// Shuts the node down, and waits until its client has left the pass directory.
 async fn drained(mesh: Mesh, directory: &Path) {
     let report = mesh.shutdown(Duration::from_secs(10)).await;
     assert!(report.finished && report.retired, "{report:?}");
     assert_eq!(report.released, 0);
     drop(mesh);
-    // The collector thread may be the last that has the client; it looks every 100 ms.
+    // The collector thread may still hold a reference to the client. It polls every 100 ms.
     while !PassHost::look(directory).unwrap().clients.is_empty() {
         tokio::task::yield_now().await;
     }
@@ -103,7 +103,7 @@ async fn a_job_runs_in_another_process_and_its_result_is_typed() {
     let outcome = mesh.outcome(&ticket).await.unwrap();
     assert_eq!(outcome, Outcome::Succeeded(Squared { square: 144, pid: worker.pid() }));
 
-    // Up to what a pass carries, and not a byte is lost; over that, it is told.
+    // A result within the payload limit arrives intact, and a larger one fails the job.
     let ticket = mesh.enqueue(Enqueue::new(&Fill { bytes: 60_000 })).await.unwrap();
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded("x".repeat(60_000)));
     let ticket = mesh.enqueue(Enqueue::new(&Fill { bytes: 70_000 })).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_handler_that_aborts_its_process_is_tried_again_and_the_node_lives() {
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Succeeded(3));
     assert_eq!(failures(events).await, ["the worker process died while running the job"; 2]);
 
-    // With no attempt left it has failed, and says why.
+    // Without attempts left, the job fails and its error gives the cause.
     let ticket = mesh.enqueue(Enqueue::new(&Abort { times: 9 }).max_attempts(1)).await.unwrap();
     let error = "the worker process died while running the job".into();
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), Outcome::Failed { error, attempts: 1 });
@@ -167,7 +167,7 @@ async fn what_a_handler_says_decides_whether_it_is_tried_again() {
     assert_eq!(mesh.outcome(&ticket).await.unwrap(), failed("not ever", 2));
     assert_eq!(failures(events).await, ["not yet", "not ever"]);
 
-    // Both are bugs, which no attempt mends.
+    // A panic and invalid arguments are both bugs, so neither is retried.
     let ticket = mesh.enqueue(Enqueue::new(&Panics)).await.unwrap();
     let Outcome::Failed { error, attempts: 1 } = mesh.outcome(&ticket).await.unwrap() else {
         panic!()
@@ -179,7 +179,7 @@ async fn what_a_handler_says_decides_whether_it_is_tried_again() {
     };
     assert!(error.contains("invalid type: string \"twelve\", expected u64"), "{error}");
 
-    // And the worker is none the worse for it.
+    // The same worker process still runs jobs.
     let ticket = mesh.enqueue(Enqueue::new(&Square(3))).await.unwrap();
     assert_eq!(mesh.outcome(&ticket).await.unwrap().succeeded().unwrap().pid, worker.pid());
     drained(mesh, directory.path()).await;
@@ -187,7 +187,7 @@ async fn what_a_handler_says_decides_whether_it_is_tried_again() {
     assert!(worker.ended().0.success());
 }
 
-/// What a careless client of another language may enqueue as a [`Square`].
+/// A [`Square`] with arguments of the wrong type, as a client in another language might enqueue.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Careless(String);
 

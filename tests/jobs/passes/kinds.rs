@@ -3,7 +3,7 @@
 use meshwork::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// Returns the square, and who computed it.
+/// Returns the square, and the id of the process that computed it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Square(pub u64);
 
@@ -18,7 +18,7 @@ impl Job for Square {
     type Output = Squared;
 }
 
-/// Aborts its process in this number of first attempts; returns which attempt went well.
+/// Aborts its process in the first `times` attempts, and then returns the attempt number.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Abort {
     pub(crate) times: u32,
@@ -29,7 +29,7 @@ impl Job for Abort {
     type Output = u32;
 }
 
-/// Never ends in its first attempt; then says which process ran it.
+/// Hangs in its first attempt. Later attempts return the worker's process id.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hang;
 
@@ -38,7 +38,7 @@ impl Job for Hang {
     type Output = u32;
 }
 
-/// Panics.
+/// Panics in its handler.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Panics;
 
@@ -47,7 +47,7 @@ impl Job for Panics {
     type Output = ();
 }
 
-/// Fails in its first attempt with an error that asks for another, and then for good.
+/// Fails with a retryable error in its first attempt, and permanently in the second.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Fails;
 
@@ -56,7 +56,7 @@ impl Job for Fails {
     type Output = ();
 }
 
-/// Returns this number of bytes.
+/// Returns a string of length `bytes`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Fill {
     pub(crate) bytes: usize,
@@ -67,7 +67,7 @@ impl Job for Fill {
     type Output = String;
 }
 
-/// Reports its attempt and its trace as progress, and never ends.
+/// Reports its attempt number and trace context as progress, and then hangs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Reports;
 

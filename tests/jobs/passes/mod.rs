@@ -1,4 +1,5 @@
-//! Passes through the public API, and jobs that run in worker processes. `worker.rs` is such a process.
+//! Tests passes through the public API, and jobs that run in worker processes. `worker.rs` is the
+//! worker program.
 
 mod actors;
 mod examples;

@@ -14,10 +14,10 @@ const PASSES: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug)]
 struct End {
-    /// Its place among the submissions.
+    /// The pass's position in submission order.
     submitted: u64,
     worker: u8,
-    /// Its place among the runs of that worker.
+    /// The pass's position in its worker's execution order.
     run: u32,
 }
 
@@ -25,7 +25,8 @@ fn is_low(submitted: u64) -> bool {
     submitted.is_multiple_of(3)
 }
 
-/// A worker with a mapping of its own, which answers with its number and the count of its runs.
+/// Starts a worker with its own memory mapping. It replies with `number` and the count of passes
+/// that it has run.
 fn worker(directory: &std::path::Path, number: u8) -> WorkerThread {
     let (registry, runs) = (PassRegistry::new(), AtomicU32::new(0));
     let registered = registry.register("count", move |_| {
@@ -36,7 +37,8 @@ fn worker(directory: &std::path::Path, number: u8) -> WorkerThread {
     WorkerThread::spawn(&host, registry, &WorkerOptions::default()).unwrap()
 }
 
-/// The ends in the order in which they were told. The number in flight changes all the time, from one to all slots.
+/// Runs [`PASSES`] passes, and returns their completions in delivery order. The number of passes in
+/// flight varies between one and the client's capacity.
 fn ends(workers: u8) -> Vec<End> {
     let directory = tempfile::tempdir().unwrap();
     let host = PassHost::open(directory.path(), None).unwrap();

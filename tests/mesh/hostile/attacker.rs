@@ -17,10 +17,10 @@ use meshwork_test_support::specimens::{message, sender};
 
 pub(crate) struct Attacker {
     pub(crate) target: Mesh,
-    /// Who it says that it is.
+    /// The identity that the attacker claims.
     pub(crate) me: Sender,
     pub(crate) udp: UdpSocket,
-    /// It connects from this number of addresses in turn, none of them the members'.
+    /// The number of source addresses that the attacker cycles through. No member uses any of them.
     pub(crate) sources: u32,
     connections: u32,
     mesh: MeshIdentity,
@@ -46,17 +46,18 @@ impl Attacker {
         self.datagram(Body::Ping { seq: 1, to: self.target.id().clone() }, &[])
     }
 
-    /// Datagrams that the target has refused, for any reason.
+    /// Returns the number of datagrams that the target has rejected.
     pub(crate) fn refused(&self) -> u64 {
         let it = self.target.metrics();
         let by_seal = it.datagrams_wrong_key + it.datagrams_unauthentic + it.datagrams_replayed;
         by_seal + it.datagrams_foreign + it.datagrams_of_other_mesh
     }
 
-    /// Sends datagrams, and sees the target refuse every one.
+    /// Sends datagrams, and asserts that the target rejects every one.
     pub(crate) async fn is_refused(&self, datagrams: impl IntoIterator<Item = Vec<u8>>) {
         let mut expected = self.refused();
-        // In small parts: what overflows the socket's buffer is never seen by the node.
+        // Send small batches, because the node never sees datagrams that overflow the socket
+        // buffer.
         for part in datagrams.into_iter().collect::<Vec<_>>().chunks(32) {
             part.iter().for_each(|bytes| assert_eq!(self.udp.send(bytes).unwrap(), bytes.len()));
             expected += part.len() as u64;
@@ -69,7 +70,7 @@ impl Attacker {
         }
     }
 
-    /// How many datagrams have come back since the last call.
+    /// Returns the number of datagrams received since the last call.
     pub(crate) fn answers(&self) -> usize {
         std::iter::from_fn(|| self.udp.recv(&mut [0; 2_000]).ok()).count()
     }
@@ -96,7 +97,7 @@ impl Attacker {
         Initiator::open(&local, &random())
     }
 
-    /// A handshake, but for its confirmation, which is still to be sent.
+    /// Performs a handshake, except for sending the final confirmation.
     pub(crate) async fn handshake(&mut self, port: Port) -> Handshake {
         let (mut stream, (initiator, opening)) = (self.connect(port).await, self.opening(port));
         stream.write_all(&opening).await.unwrap();
@@ -116,9 +117,10 @@ pub(crate) struct Handshake {
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Sends these bytes and no more; returns what the node says until it hangs up.
+/// Sends `parts` and closes the write half. Returns all bytes received until the node closes the
+/// connection.
 pub(crate) async fn answer_to(mut stream: TcpStream, parts: &[&[u8]]) -> Vec<u8> {
-    // The node may hang up before all is written.
+    // The node may close the connection before everything is written.
     let _ = stream.write_all(&parts.concat()).await;
     let _ = stream.shutdown().await;
     until_closed(&mut stream).await
@@ -126,7 +128,7 @@ pub(crate) async fn answer_to(mut stream: TcpStream, parts: &[&[u8]]) -> Vec<u8>
 
 pub(crate) async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut answer = Vec::new();
-    // A reset is an end too.
+    // A connection reset also counts as closed.
     let _ = timeout(LIMIT, stream.read_to_end(&mut answer)).await.expect("the node hangs up");
     answer
 }

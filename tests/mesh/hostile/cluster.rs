@@ -23,7 +23,8 @@ use tokio::sync::{Mutex, MutexGuard, oneshot};
 use super::attacker::Attacker;
 use meshwork_test_support::specimens::key;
 
-/// One mesh at a time: the memory and the descriptors of this process are then its own.
+/// Allows only one mesh at a time, so that the process's memory and file descriptors can be
+/// attributed to it.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 #[derive(Serialize, Deserialize)]
@@ -40,19 +41,19 @@ async fn echo(Echo(n): Echo) -> Result<u32, JobError> {
 }
 
 pub(crate) struct Cluster {
-    /// Called `n0` and on. The first is the seed, and the target.
+    /// The nodes, named `n0`, `n1` and so on. The first is both the seed and the attack's target.
     pub(crate) nodes: Vec<Mesh>,
     pub(crate) identity: MeshIdentity,
     pub(crate) store: StoreHandle,
     /// The target's control arbiter.
     control: Arbiter,
-    /// What any node has seen since all saw all.
+    /// The membership events of all nodes since the mesh converged.
     pub(crate) events: Rc<RefCell<Vec<MembershipEvent>>>,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
-    /// Nodes that know each other, with these [keys](key).
+    /// Starts a mesh with these [keys](key), and waits until it has converged.
     pub(crate) async fn start(nodes: usize, keys: &[u8]) -> Self {
         let _turn = TURN.lock().await;
         let store = StoreHandle::of(&MemoryStore::default().start_fair().into_addr());
@@ -79,14 +80,14 @@ impl Cluster {
         cluster
     }
 
-    /// A node over the same store, without a seed.
+    /// Returns a builder for a node on the mesh's store, without a seed.
     pub(crate) fn builder(&self, name: &str, keys: &[u8]) -> MeshBuilder {
         let node = Mesh::builder(name).store(Store::shared(self.store.clone())).slots(1).job(echo);
         let node = node.steal_rate_limit(100);
         if keys.is_empty() { node } else { node.keys(keys.iter().copied().map(key)) }
     }
 
-    /// The same, with the target as its seed.
+    /// Like [`Self::builder`], but uses the target as the seed.
     pub(crate) fn joiner(&self, name: &str, keys: &[u8]) -> MeshBuilder {
         self.builder(name, keys)
             .seeds(self.nodes.first().map(|seed| seed.gossip_addr().to_string()))
@@ -96,7 +97,7 @@ impl Cluster {
         &self.nodes[0]
     }
 
-    /// One who knows all about the target, and has these keys.
+    /// Returns an attacker that has `keyring`, and knows the target's addresses and identity.
     pub(crate) fn attacker(&self, keyring: Keyring) -> Attacker {
         Attacker::new(self.target().clone(), self.identity, keyring)
     }
@@ -121,8 +122,8 @@ impl Cluster {
         for (n, ticket) in (0..).zip(&tickets) {
             assert_eq!(node.outcome(ticket).await, Ok(Outcome::Succeeded(n)));
         }
-        // The store is in this process. Kept jobs would count as a flood's memory, and the slower
-        // the flood, the more of them there are.
+        // Delete the jobs, because the in-process store would count towards the memory used by a
+        // flood. A slower flood would accumulate more jobs.
         let jobs = tickets.iter().map(Ticket::id).collect();
         self.store.call(Delete { jobs }).await.unwrap();
     }
@@ -140,14 +141,15 @@ impl Cluster {
         }
     }
 
-    /// The processor time that the target's membership has taken.
+    /// Returns the CPU time used by the target's control arbiter, which runs its membership actors.
     pub(crate) async fn control_time(&self) -> Duration {
         let (sender, time) = oneshot::channel();
         self.control.spawn_fn(move || sender.send(thread_time()).unwrap());
         time.await.unwrap()
     }
 
-    /// Nobody was lost, has died, has restarted or has joined; jobs are done. Ends the mesh.
+    /// Asserts that jobs still run, and that no member has left, died, restarted or joined. Then
+    /// shuts the mesh down.
     pub(crate) async fn end_unharmed(self) {
         self.burst(0).await;
         eventually("no suspicion is open", async || self.sum(|it| it.suspects) == 0).await;

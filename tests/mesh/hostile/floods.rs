@@ -18,7 +18,8 @@ use super::attacker::{answer_to, until_closed};
 use super::cluster::{Cluster, thread_time};
 use meshwork_test_support::specimens::keyring;
 
-/// Less than 20 bytes for each of a million datagrams, with the jobs that are done meanwhile.
+/// The allowed memory growth, including that caused by concurrent jobs. For a million datagrams, it
+/// is less than 20 bytes each.
 const GROWTH_KB_MAX: u64 = 16 << 10;
 
 fn resident_kb() -> u64 {
@@ -46,13 +47,14 @@ async fn flood_with_datagrams() {
         let (mut random, mut bytes, began) =
             (fastrand::Rng::with_seed(1), [0; 1_400], thread_time());
         for sent in 1..20 * to_read as u32 {
-            // What the system drops is made up for.
+            // The OS drops some datagrams, so keep sending until the node has read enough.
             if sent.is_multiple_of(10_000) && attacker.refused() >= to_read {
                 return (attacker, sent, (thread_time() - began) / sent);
             }
             let len = random.usize(..=bytes.len());
             random.fill(&mut bytes[..len]);
-            // Every other one has the header that is seen on the path, and costs a tag.
+            // Half of the datagrams copy a valid header, which forces the node to verify an
+            // authentication tag.
             if random.bool() {
                 bytes[..8].copy_from_slice(&good[..8]);
             }
@@ -85,7 +87,8 @@ async fn a_peer_that_trickles_or_says_too_much_is_cut_off() {
         let handshake = attacker.handshake(port).await;
         streams.push((handshake.stream, handshake.confirmation));
     }
-    // Each byte comes well within the time, and all of them would pass.
+    // The bytes are valid and each arrives well within the handshake timeout, but together they
+    // take too long.
     let trickles = streams.into_iter().map(async |(mut stream, bytes)| {
         for byte in bytes {
             stream.write_u8(byte).await?;
@@ -113,11 +116,13 @@ fn while_connections_flood_both_ports_a_node_joins_and_steals() {
 }
 
 async fn flood_with_connections() {
-    /// What the attacker keeps open: more than there are places.
+    /// The number of connections that the attacker keeps open, which exceeds the limit on
+    /// concurrent handshakes.
     const HELD: usize = 3 * HANDSHAKES_MAX;
     for (sources, places) in [(1, HANDSHAKES_OF_SOURCE_MAX), (1_000, HANDSHAKES_MAX)] {
         let mut cluster = Cluster::start(1, &[1]).await;
-        // With the key, it would find the target through the store before the flood.
+        // Start the newcomer without the key. With it, the node would find the target through the
+        // store before the flood.
         let newcomer = cluster.builder("n1", &[]).start().await.unwrap();
         let mut attacker = cluster.attacker(Keyring::default());
         attacker.sources = sources;
@@ -149,7 +154,8 @@ async fn flood_with_connections() {
         println!(
             "from {sources} addresses: {displaced} displaced, at most {most} descriptors, {grown} KB more"
         );
-        // Some are of the two nodes' own streams, and some are counted twice while they are listed.
+        // The margin covers the two nodes' own streams, and descriptors that are counted twice
+        // during the listing.
         assert!(most <= 2 * places + 64 && grown < GROWTH_KB_MAX && displaced > 0);
         drop(held);
         eventually("all are closed", async || descriptors() <= before + 8).await;

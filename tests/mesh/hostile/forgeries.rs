@@ -21,7 +21,8 @@ use meshwork_test_support::specimens::{
     bodies, damage, damaged, damages, gossip_frames, key, keyring, lookalike, member, steal_frames,
 };
 
-/// A length, and a prefix without a key: all that a stranger ever gets.
+/// The only reply that an unauthenticated peer receives: a frame length, and a prefix that names no
+/// key.
 const REFUSAL: &[u8] = b"\0\0\0\x04mw\x06\0";
 
 #[actix::test]
@@ -34,7 +35,8 @@ async fn a_node_with_a_wrong_key_or_none_stays_out_and_is_told_why() {
         assert!(!joining.joined && joining.unreachable[0].1.starts_with(why), "{joining:?}");
         assert_eq!(node.members().members.len(), 1, "it has learnt of nobody");
         node.shutdown(Duration::ZERO).await;
-        // A refusal is not authenticated, so it counts only if /proc shows that the holder is alive.
+        // A rejection is not authenticated, so the id only counts as in use if /proc shows that its
+        // holder is alive.
         if cfg!(target_os = "linux") {
             let twin = cluster.joiner("n1", keys).start().await;
             assert!(matches!(twin, Err(StartError::IdInUse { .. })), "{twin:?}");
@@ -93,7 +95,7 @@ async fn no_datagram_is_taken_with_a_bit_flipped_or_cut_short() {
     cluster.end_unharmed().await;
 }
 
-/// Sends each damage of a frame after a handshake of its own; returns how many there were.
+/// Sends corrupt variants of `frame`, each after a new handshake. Returns the number of variants.
 async fn damage_frame(attacker: &mut Attacker, port: Port, frame: &impl Serialize) -> usize {
     let ways = damages(4 + encoded_len(frame) + 16).step_by(sized(11, 1));
     for way in ways.clone() {
@@ -162,7 +164,8 @@ async fn a_replay_is_not_answered_here_or_at_another_node() {
     cluster.end_unharmed().await;
 }
 
-/// Precedence would not keep the zombie out: the new process remembers no tombstone.
+/// The precedence of member records would not reject the dead member, because the restarted node
+/// has no tombstone for it.
 #[actix::test]
 async fn a_replay_to_a_restarted_node_brings_nobody_back() {
     let mut cluster = Cluster::start(1, &[1]).await;
@@ -195,7 +198,7 @@ async fn a_thief_with_the_key_gets_nothing_unless_its_handshake_names_a_member()
         let answer =
             answer_to(stream, &[&confirmation, &cipher.seal(&steal_frames()[0]).unwrap()]).await;
         let Ok(StealFrame::Offer(offer)) = cipher.open(&answer[4..]) else { panic!("{answer:?}") };
-        // An offer that the deque has made tells its load.
+        // An offer only has a load report if the request reached the deque.
         assert_eq!((offer.jobs.len(), offer.load.is_some()), (0, is_served));
     }
     cluster.end_unharmed().await;
@@ -239,7 +242,7 @@ async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_
     let cluster = Cluster::start(0, &[]).await;
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let new = std::net::SocketAddr::from(([127, 0, 0, 2], ports::reserved().port()));
-    // What a process of another machine has left.
+    // Simulate a lease left behind by a process on another machine.
     let register = Register {
         node: member("a").id,
         at_least: Generation(1),
@@ -254,7 +257,7 @@ async fn a_node_whose_old_address_leads_to_its_new_one_does_not_take_itself_for_
     cluster.store.call(register).await.unwrap();
     let relay = async {
         let (mut asks, _) = old.accept().await.unwrap();
-        // It may end by a reset.
+        // The connection may be reset.
         let _ = copy_bidirectional(&mut asks, &mut TcpStream::connect(new).await.unwrap()).await;
     };
     // The node waits for the old lease to expire.

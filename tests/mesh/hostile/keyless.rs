@@ -33,21 +33,23 @@ async fn datagrams_that_are_not_its_meshs_are_counted_and_dropped() {
         vec![0x6d; 60_000],
     ];
     rubbish.extend((1..good.len()).map(|len| good[..len].to_vec()));
-    // Each bit of the header, unless it gives the version of a neighbouring release, which is valid.
+    // Flip each bit of the header, except where that yields an adjacent wire version, which is
+    // valid.
     rubbish.extend(damaged(&good).take(64).filter(|it| it[2].abs_diff(good[2]) != 1));
     rubbish.extend((0..100).map(|_| (0..random.usize(0..1_400)).map(|_| random.u8(..)).collect()));
     attacker.is_refused(rubbish).await;
     cluster.end_unharmed().await;
 }
 
-/// A datagram of the mesh costs the time to read it, so that there may not be any number of them from one address.
+/// Decoding a datagram of this mesh takes time, so each source address is rate limited.
 #[actix::test]
 async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
     let cluster = Cluster::start(1, &[]).await;
     let [mut flood, other] = [(); 2].map(|()| cluster.attacker(Keyring::default()));
     let good = flood.ping();
     eventually("it is over its rate", async || {
-        // The pace is set here, because the pauses of `eventually` grow until the flood would be under the limit.
+        // Pace the flood here, because the growing backoff of `eventually` would bring it under the
+        // rate limit.
         for _ in 0..100 {
             (0..200).for_each(|_| drop(flood.udp.send(&good)));
             if cluster.sum(|it| it.datagrams_over_rate) > 0 {
@@ -60,7 +62,8 @@ async fn a_flood_from_one_address_is_dropped_before_it_is_read() {
     .await;
     let received = cluster.sum(|it| it.datagrams_received);
     assert!(received < 60_000, "{received} were read");
-    // Answers to strangers have a bound each period, and what the flood had sent is still being answered.
+    // Retry, because replies to unknown peers are limited per period, and the node is still
+    // replying to the flood.
     eventually("others are heard", async || other.udp.send(&good).is_ok() && other.answers() > 0)
         .await;
     cluster.end_unharmed().await;
@@ -79,7 +82,7 @@ async fn frames_that_are_not_its_meshs_end_their_stream_and_nothing_else() {
         too_long.to_vec(),
         u32::MAX.to_be_bytes().to_vec(),
         greeting(&of_another_mesh(&cluster)),
-        // Announced and never sent.
+        // A frame length whose payload is never sent.
         after(&[0, 1, 0, 0]),
         after(&too_long),
         after(&[0, 0, 0, 3, 0xff, 0xff, 0xff]),

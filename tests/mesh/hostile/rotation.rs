@@ -84,7 +84,7 @@ async fn a_key_that_was_dropped_is_of_no_use_even_on_an_open_stream() {
 async fn an_address_beyond_loopback_needs_a_key_that_is_required() {
     let cluster = Cluster::start(0, &[]).await;
     for stage in [Encryption::Accept, Encryption::Send] {
-        // Refused before anything is bound.
+        // The configuration is rejected before any socket is bound.
         let started =
             cluster.builder("a", &[1]).encryption(stage).bind("192.0.2.1:7946").start().await;
         assert!(matches!(
@@ -92,7 +92,7 @@ async fn an_address_beyond_loopback_needs_a_key_that_is_required() {
             Err(meshwork::StartError::Config(ConfigError::NotLoopback { .. }))
         ));
     }
-    // On loopback any keyring will do.
+    // On a loopback address, any keyring is allowed.
     let node = cluster.builder("a", &[1]).start().await.unwrap();
     node.set_keyring(Keyring::default()).await.unwrap();
     assert!(!node.is_insecure());

@@ -13,7 +13,8 @@ use tokio::sync::Barrier;
 
 use super::common::{join, node, shut_down, values, within};
 
-/// A job that does this on the first node, and returns at once on the second.
+/// The behaviour of a [`Trouble`] job on the node "one". On other nodes, the job returns
+/// immediately.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Act {
     Wait,
@@ -37,7 +38,7 @@ async fn trouble(Trouble(act): Trouble, cx: JobContext) -> Result<String, JobErr
                 assert!(Arbiter::current().stop());
                 std::future::pending::<()>().await;
             }
-            // Ends with the process, as a handler that hangs would.
+            // Like a hung handler, this keeps blocking its thread after the node has stopped.
             Act::Block => std::thread::sleep(Duration::from_secs(12)),
         }
     }
@@ -46,12 +47,13 @@ async fn trouble(Trouble(act): Trouble, cx: JobContext) -> Result<String, JobErr
 
 fn of(id: &str, folder: &Path) -> meshwork::MeshBuilder {
     let node = node(id, folder).job(trouble).lease_term(Duration::from_secs(2));
-    // What a node leaves behind is found by the others' next poll.
+    // Other nodes find a stopped node's jobs at their next poll.
     node.stealing(false).poll_interval(Duration::from_millis(100))
 }
 
-/// The node "one" gets `jobs`, of which it runs two and holds the others; `strike` ends it, and all
-/// of them are done by the node "two".
+/// Enqueues `jobs` on the node "one", which runs two and keeps the rest in its deque, and then
+/// calls `strike`. Asserts that the node stops and that the node "two" runs all jobs. Returns the
+/// stop reason.
 async fn ends_and_its_jobs_go_on(
     jobs: &[Act],
     placement: Placement,
@@ -68,7 +70,7 @@ async fn ends_and_its_jobs_go_on(
     reason
 }
 
-/// One by one: of jobs that come together the newest is begun first.
+/// Enqueues the jobs one at a time, so that they start in the given order.
 async fn enqueue_in_order(mesh: &Mesh, jobs: &[Act]) -> Vec<Ticket<Trouble>> {
     let mut tickets = Vec::new();
     for act in jobs {
@@ -179,7 +181,8 @@ async fn those_beside_a_job_that_ends_its_nodes_are_begun_again_once_and_not_cha
         type Output = u32;
     }
 
-    /// On the first node all of them have begun before one ends it.
+    /// On the first attempt, waits until all jobs have started before the poison job stops the
+    /// node.
     async fn neighbour(
         job: Neighbour,
         all: Data<Arc<Barrier>>,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{node, shut_down, values, within};
 
-/// Longer than the store is away for one that has it in the middle of its run.
+/// A job that sleeps for `ms` milliseconds, so that a store outage can interrupt it.
 #[derive(Serialize, Deserialize)]
 struct Counted {
     ms: u64,
@@ -23,7 +23,7 @@ impl Job for Counted {
     type Output = u32;
 }
 
-/// Returns the attempt, and counts how many began.
+/// Counts the start, sleeps, and returns the attempt number.
 async fn counted(
     Counted { ms }: Counted,
     begun: Data<Arc<AtomicU32>>,
@@ -72,7 +72,7 @@ async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it
     assert_eq!(begun.load(Ordering::Relaxed), at_loss, "no handler begins without a lease");
     other.execute_batch("COMMIT").unwrap();
 
-    // Each of one attempt at most: what the lease has cut off was none.
+    // Each job succeeds on attempt 1, because attempts aborted by lease expiry do not count.
     assert_eq!(values(&mesh, &tickets).await, [1; JOBS as usize]);
     let again = begun.load(Ordering::Relaxed) - JOBS;
     println!("{again} of {JOBS} jobs began twice, on {SLOTS} slots");
@@ -80,7 +80,7 @@ async fn nothing_begins_while_the_store_is_away_and_no_attempt_is_counted_for_it
     shut_down(&mesh).await;
 }
 
-/// Its arguments have as many bytes as they may.
+/// A job with arguments of the maximum size.
 #[derive(Serialize, Deserialize)]
 struct Large(String);
 
@@ -92,10 +92,10 @@ impl Job for Large {
 #[actix::test]
 async fn while_the_store_stands_still_a_bounded_number_waits_for_it_and_the_others_are_refused() {
     const CALLERS: usize = 100;
-    // 64 MiB of arguments.
+    // The number of enqueues that can wait for the store, with 64 MiB of arguments in total.
     const WAITING: usize = 64;
     let folder = folder_in_memory();
-    // No request gives up while the store stands still.
+    // Use long timeouts, so that no request fails while the store is locked.
     let mesh = node("one", folder.path())
         .lease_term(Duration::from_secs(90))
         .busy_wait(Duration::from_secs(30))

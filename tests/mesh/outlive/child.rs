@@ -1,4 +1,5 @@
-//! A node in a process of its own, to be stopped and killed. A test that starts one begins with [`play_child`].
+//! Runs a node in a child process, which tests can pause and kill. Such a test must call
+//! [`play_child`] first.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -17,7 +18,7 @@ use super::common::node;
 /// The lease term of a test that waits for a lease to expire.
 pub(crate) const TERM: Duration = Duration::from_secs(1);
 
-/// A job that never ends on the node "child", and elsewhere at once, with its attempt.
+/// A job that hangs on the node "child". On other nodes, it returns its attempt number immediately.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Stuck;
 
@@ -41,13 +42,14 @@ pub(crate) struct ChildNode {
 }
 
 impl ChildNode {
-    /// Starts it with a lease of [`TERM`] on the store in `folder`, and waits until it has begun `begun` jobs.
+    /// Starts the node with a lease term of [`TERM`] on the store in `folder`, and waits until it
+    /// has started `begun` jobs.
     pub(crate) fn start(folder: &Path, slots: usize, begun: usize) -> Self {
         Self::spawn(&[folder.to_str().unwrap(), &slots.to_string()]).after_begun(begun)
     }
 
-    /// Starts it with the default lease, which a slow machine does not lose. `seed` notices a kill
-    /// through gossip, and need not wait for the lease to expire.
+    /// Starts the node with the default lease term, which does not expire even on a slow machine.
+    /// `seed` detects a kill through gossip, so it need not wait for the lease to expire.
     pub(crate) async fn join(seed: &Mesh, folder: &Path, slots: usize, begun: usize) -> Self {
         let address = seed.gossip_addr().to_string();
         let child = Self::spawn(&[folder.to_str().unwrap(), &slots.to_string(), &address]);
@@ -89,7 +91,7 @@ impl ChildNode {
         waitpid(Some(Pid::from_child(&self.process)), WaitOptions::UNTRACED).unwrap();
     }
 
-    /// Ends it as a crash would.
+    /// Kills the process, to simulate a crash.
     pub(crate) fn kill(mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();

@@ -13,7 +13,7 @@ use super::common::{node, shut_down, values};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Fails until its last attempt, and returns how many it had.
+/// A job that fails until attempt number `attempts`, and then returns that number.
 #[derive(Serialize, Deserialize)]
 struct Late {
     attempts: u32,
@@ -28,7 +28,7 @@ async fn late(Late { attempts }: Late, cx: JobContext) -> Result<u32, JobError> 
     if cx.attempt() < attempts { Err(JobError::retry("not yet")) } else { Ok(cx.attempt()) }
 }
 
-/// How far the time of day was set ahead, or back.
+/// The offset applied to the wall clock, in milliseconds.
 #[derive(Clone, Default)]
 struct Shift(Arc<AtomicI64>);
 
@@ -47,7 +47,7 @@ impl Shift {
 
 async fn start(folder: &Path, shift: &Shift) -> Mesh {
     let (shift, began) = (shift.clone(), Instant::now());
-    // An uptime of its own, from an hour on.
+    // A monotonic clock that starts at one hour, and is not affected by the offset.
     let uptime_ms = move || 3_600_000 + u64::try_from(began.elapsed().as_millis()).unwrap();
     let clock = StoreClock::new(move || shift.unix_ms(), uptime_ms);
     let options = SqliteOptions { clock, ..SqliteOptions::default() };
@@ -69,7 +69,8 @@ async fn a_delay_lasts_as_long_as_it_says_whatever_the_clock_is_set_to() {
         let again = mesh.enqueue(again).await.unwrap();
         while mesh.lookup(vec![again.id()]).await.unwrap()[0].last_error.is_none() {}
         shift.set(step_ms);
-        // The node polls once in ten minutes, and the limit of this test is a minute.
+        // Polling cannot explain a pass: the node polls every ten minutes, and this wait times out
+        // after one.
         assert_eq!(values(&mesh, &[delayed, again]).await, [1, 2]);
         assert!(since.elapsed() >= delay, "after {:?}, by {step_ms} ms", since.elapsed());
         shut_down(&mesh).await;
@@ -85,7 +86,7 @@ async fn a_job_at_a_time_of_day_follows_the_clock() {
     let job = Enqueue::new(&Late { attempts: 1 }).run_at(in_an_hour);
     let ticket = mesh.enqueue(job).await.unwrap();
     shift.set(HOUR_MS + 1_000);
-    // The next look sees it; that is what a new job makes the node do.
+    // A new job makes the node check the store, where it finds that the first job is due.
     let nudge = Enqueue::new(&Late { attempts: 1 }).run_after(Duration::from_millis(10));
     mesh.enqueue(nudge).await.unwrap();
     assert_eq!(values(&mesh, &[ticket]).await, [1]);

@@ -8,11 +8,11 @@ use futures_util::StreamExt;
 use meshwork::MeshBuilder;
 use meshwork::prelude::*;
 
-/// Longer than anything here takes on a busy machine.
+/// A timeout that no operation reaches, even on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// A node with a short protocol period. It polls the store so rarely that a test which passes was
-/// not helped by a poll.
+/// Returns a node builder with a short protocol period. The node polls the store so rarely that no
+/// test can pass because of a poll.
 pub(crate) fn node(id: &str, folder: &Path) -> MeshBuilder {
     Mesh::builder(id)
         .store(Store::sqlite(folder.join("jobs.db")))
@@ -21,7 +21,7 @@ pub(crate) fn node(id: &str, folder: &Path) -> MeshBuilder {
         .poll_interval(Duration::from_secs(600))
 }
 
-/// Starts a node that joins by `seed`, and waits until each sees the other.
+/// Starts a node that joins through `seed`, and waits until both nodes see each other.
 pub(crate) async fn join(builder: MeshBuilder, seed: &Mesh) -> Mesh {
     let mesh = builder.seeds([seed.gossip_addr().to_string()]).start().await.unwrap();
     sees(seed, &mesh).await;
@@ -40,12 +40,12 @@ async fn sees(one: &Mesh, other: &Mesh) {
     }
 }
 
-/// What comes of `future`, which must not take long.
+/// Awaits `future`, and panics if it takes longer than [`LIMIT`].
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, future).await.expect("it takes too long")
 }
 
-/// The value of each job, in order.
+/// Waits for the jobs, and returns their results in order.
 pub(crate) async fn values<J: Job>(mesh: &Mesh, tickets: &[Ticket<J>]) -> Vec<J::Output> {
     let outcomes = tickets.iter().map(|ticket| mesh.outcome(ticket));
     let outcomes = within(futures_util::future::join_all(outcomes)).await;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{join, node, shut_down, values, within};
 
-/// A kind of job, which says where it ran.
+/// Defines a job type, and a handler that returns its node's id.
 macro_rules! kind {
     ($kind:ident, $name:literal, $run:ident) => {
         #[derive(Serialize, Deserialize)]
@@ -44,7 +44,7 @@ async fn unserved(mesh: &Mesh) -> Vec<(String, u64)> {
 
 #[actix::test]
 async fn jobs_that_nobody_here_can_run_stand_in_nobodys_way_and_run_when_somebody_comes() {
-    // More than the deque holds.
+    // Use more jobs than fit in the deque.
     let count = meshwork_test_support::sized(200, 1_000);
     let folder = tempfile::tempdir().unwrap();
     let one = node("one", folder.path()).job(work).job_elsewhere::<Short>().start().await.unwrap();
@@ -111,7 +111,7 @@ fn new(builder: MeshBuilder) -> MeshBuilder {
 async fn a_rolling_deployment_under_load_loses_nothing_and_nothing_waits_for_a_poll() {
     let folder = tempfile::tempdir().unwrap();
     let id = |n: usize| format!("n{n}");
-    // Those who enqueue know every kind from the start.
+    // The enqueueing node declares every job type from the start.
     let front = node("front", folder.path()).slots(0);
     let front = front.job_elsewhere::<A>().job_elsewhere::<B>().job_elsewhere::<C>();
     let front = front.start().await.unwrap();
@@ -127,7 +127,7 @@ async fn a_rolling_deployment_under_load_loses_nothing_and_nothing_waits_for_a_p
         if n < 5 {
             of_a.extend(front.enqueue_all(times(40, || A)).await.unwrap());
         } else {
-            // Only the last old node is left for these.
+            // Wait for the `A` jobs before upgrading the last node that can run them.
             values(&front, &of_a).await;
         }
         let waiting = if n == 0 { vec![("c".into(), 40)] } else { vec![] };

@@ -25,7 +25,7 @@ async fn work(_: Work) -> Result<(), JobError> {
     Ok(())
 }
 
-/// In a folder of its own.
+/// Like [`stops_in`], but uses a new folder.
 async fn stops_after(strike: impl FnOnce(&Path)) -> String {
     let outer = tempfile::tempdir().unwrap();
     let folder = outer.path().join("of-the-mesh");
@@ -33,10 +33,11 @@ async fn stops_after(strike: impl FnOnce(&Path)) -> String {
     stops_in(&folder, &[], strike).await
 }
 
-/// After `strike` nothing is accepted any more, and the node stops and says why. Some of its time and
-/// some jobs pass after each step of `before`.
+/// Asserts that after `strike` a node rejects jobs and stops, and returns its reason. The functions
+/// in `before` run first, each followed by a few jobs and a short delay.
 async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(&Path)) -> String {
-    // A thousand times as fast as others: what is done now and then is done between two jobs.
+    // This clock runs 1,000 times as fast as real time, so the store's periodic checks run between
+    // any two jobs.
     let began = Instant::now();
     let uptime_ms = move || 3_600_000 + u64::try_from(began.elapsed().as_micros()).unwrap();
     let clock = StoreClock::new(|| 1_000_000_000_000, uptime_ms);
@@ -57,9 +58,9 @@ async fn stops_in(folder: &Path, before: &[&dyn Fn(&Path)], strike: impl FnOnce(
         run().await;
     }
     strike(folder);
-    // Not one job is acknowledged into a file that has no name.
+    // No job may be acknowledged after the database file is gone.
     let refused = mesh.enqueue(Enqueue::new(&Work)).await.unwrap_err();
-    // A lease renewal may have found out first, and stopped the node.
+    // A lease renewal may have detected the loss first, and stopped the node.
     let is_stopping =
         matches!(refused, EnqueueError::Stopping | EnqueueError::Store(StoreError::Stopped));
     assert!(
@@ -92,14 +93,14 @@ async fn a_node_whose_database_is_taken_away_refuses_jobs_and_stops() {
     assert!(stops_after(all).await.contains("removed or moved"));
 }
 
-/// Moves what is in the log to the database's file, as any process of a mesh does now and then.
+/// Checkpoints the write-ahead log, as every process of a mesh does periodically.
 fn checkpoint(folder: &Path) {
     let database = Connection::open(folder.join("jobs.db")).unwrap();
     database.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(())).unwrap();
 }
 
-/// Copies as people do: a file that is there is written over, and stays the same one. By a process of
-/// its own, since a file that this one closes loses the locks on it.
+/// Copies a file with `cp`, which overwrites an existing file in place. This needs another process,
+/// because closing a file releases all of this process's locks on it.
 fn cp(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg(from).arg(to).status().unwrap().success());
 }
@@ -146,7 +147,7 @@ async fn a_node_under_which_a_backup_is_restored_refuses_jobs_and_stops() {
     };
     let reason = stops_in(folder.path(), &[&copy], restore).await;
     assert!(reason.contains("was restored from an older copy"), "{reason}");
-    // The next one goes on from the copy.
+    // A new node can run on the restored database.
     let mesh = node("one", folder.path()).job(work).start().await.unwrap();
     let ticket = mesh.enqueue(Enqueue::new(&Work)).await.unwrap();
     values(&mesh, &[ticket]).await;
@@ -164,7 +165,7 @@ async fn a_node_whose_file_system_is_unmounted_refuses_jobs_and_stops() {
         meshwork_test_support::skip(format_args!("mounting a tmpfs needs root: {error}"));
         return;
     }
-    // Lazily: a file system in use is not unmounted otherwise.
+    // Unmount lazily, because the file system is in use.
     let unmount = |folder: &Path| umount2(folder, MntFlags::MNT_DETACH).unwrap();
     let reason = stops_in(folder.path(), &[], unmount).await;
     assert!(reason.contains("jobs.db was removed or moved"), "{reason}");
@@ -178,7 +179,8 @@ async fn a_new_database_on_the_old_path_never_joins_the_mesh_of_the_old_one() {
         fs::remove_file(folder.path().join(file)).unwrap();
     }
     let seed = one.gossip_addr().to_string();
-    // Refused, or alone: the old node stops as soon as it looks.
+    // The new node is rejected, or starts alone if the old node has already detected the removal
+    // and stopped.
     match node("two", folder.path()).seed(seed).start().await {
         Err(error) => assert!(error.to_string().contains("another store"), "{error}"),
         Ok(two) => {

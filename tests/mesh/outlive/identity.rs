@@ -48,17 +48,17 @@ async fn a_node_of_another_store_name_or_ring_is_refused_and_told_why() {
 #[actix::test]
 async fn nodes_of_one_name_in_two_meshes_do_not_hear_of_each_other() {
     let [a, b] = folders();
-    // Two meshes of the default name, with the same names in each.
+    // Both meshes have the default name and a node called "x".
     let one = of("x", a.path()).start().await.unwrap();
     let other = of("x", b.path()).start().await.unwrap();
     let seeds = [&one, &other].map(|mesh| mesh.gossip_addr().to_string());
-    // Some of the seeds are wrong, and one is right.
+    // Only one of the seeds belongs to this node's mesh.
     let both = of("y", a.path()).seeds(seeds).start().await.unwrap();
     assert!(both.joining().joined);
     let members = both.members();
     let x = members.present().find(|member| member.id == *one.id()).unwrap();
     assert_eq!(x.gossip, one.gossip_addr());
-    // A node that was to stop would have a second to do so.
+    // Allow a second for any node to stop by mistake.
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     for mesh in [&one, &other, &both] {
         assert!(tokio::time::timeout(std::time::Duration::ZERO, mesh.stopped()).await.is_err());
@@ -68,7 +68,7 @@ async fn nodes_of_one_name_in_two_meshes_do_not_hear_of_each_other() {
     }
 }
 
-/// The old address of a node that was killed accepts, and says nothing: another service has it.
+/// Another service has taken a killed node's address. It accepts connections, but never responds.
 #[cfg(target_os = "linux")]
 #[actix::test]
 async fn an_old_address_that_is_silent_delays_no_start() {
@@ -91,7 +91,7 @@ async fn an_old_address_that_is_silent_delays_no_start() {
     shut_down(&mesh).await;
 }
 
-/// As in containers, where nobody can say whether the process of a lease has ended.
+/// Simulates containers, where a node cannot check whether a lease's process has exited.
 #[cfg(target_os = "linux")]
 #[actix::test]
 async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() {
@@ -116,7 +116,8 @@ async fn two_that_come_back_on_each_others_address_do_not_wait_for_each_other() 
     .await;
     let x = of("x", folder.path()).bind(of_y).start();
     let y = of("y", folder.path()).bind(of_x).start();
-    // The ticks are a little short of the timeout that two waiting nodes would run into.
+    // This limit is just below the response timeout, which the nodes would reach if they waited for
+    // each other.
     let started = within_ticks(19, RESPONSE_TIMEOUT / 20, futures_util::future::join(x, y));
     let (x, y) = started.await.expect("each waited for the other's answer");
     for mesh in [x.unwrap(), y.unwrap()] {
@@ -129,13 +130,13 @@ async fn a_start_that_is_given_up_leaves_no_node_behind() {
     use std::time::Duration;
 
     let folder = folder_in_memory();
-    // Accepts, and says nothing.
+    // This seed accepts connections, but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let seed = silent.local_addr().unwrap().to_string();
     let start = of("one", folder.path()).seed(seed).start();
     tokio::time::timeout(Duration::from_millis(500), start).await.unwrap_err();
     within(async {
-        // Refused for as long as the other lives.
+        // The id stays in use until the abandoned node has stopped.
         while let Err(error) = of("one", folder.path()).start().await {
             assert!(error.to_string().contains("in use"), "{error}");
         }

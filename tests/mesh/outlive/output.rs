@@ -1,4 +1,4 @@
-//! Logs and terminals that nobody reads, or that cannot be written.
+//! Tests nodes whose stdout or stderr is never read, or cannot be written.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -22,7 +22,7 @@ fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_child(child), signal).unwrap();
 }
 
-/// How the child ends, which it must soon.
+/// Waits up to 30 s for the child to exit, and returns its status.
 fn ends(child: &mut Child) -> ExitStatus {
     let since = Instant::now();
     loop {
@@ -37,7 +37,7 @@ fn ends(child: &mut Child) -> ExitStatus {
     }
 }
 
-/// Where a node says that it takes datagrams.
+/// Extracts the gossip address from a node's startup line.
 fn gossip_of(line: &str) -> String {
     line.split("gossip ").nth(1).unwrap().split(',').next().unwrap().to_owned()
 }
@@ -59,7 +59,7 @@ fn a_log_that_cannot_be_written_ends_no_node_and_neither_does_the_death_of_anoth
             command.stdout(full()).stderr(full()).spawn().unwrap()
         })
         .collect();
-    // Each tells its log of the others, and of the death of one.
+    // Each node tries to log the other nodes' joins, and then the death of one of them.
     let socket = folder.path().join("meshwork/first.sock");
     let present = || status(folder.path(), &socket).matches(" alive ").count();
     until("three members are present", || present() == 3);
@@ -85,7 +85,7 @@ fn a_full_pipe_that_nobody_reads_delays_no_node() {
     let folder = tempfile::Builder::new().prefix("mw").tempdir_in("/tmp").unwrap();
     let full_pipe = || {
         let (reader, mut writer) = std::io::pipe().unwrap();
-        // What a pipe holds: one more byte would wait for a reader.
+        // Fill the pipe, so that any further write blocks.
         writer.write_all(&[b'.'; 64 << 10]).unwrap();
         (reader, writer)
     };

@@ -1,4 +1,4 @@
-//! Handlers that panic wherever their code runs.
+//! Tests panics at every point where a handler's code runs.
 
 use std::fmt;
 use std::panic::panic_any;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::common::{node, shut_down, within};
 
-/// Panics when it is dropped, with another of its kind.
+/// A value that panics when it is dropped, with another `Bomb` as the payload.
 struct Bomb;
 
 impl Drop for Bomb {
@@ -22,7 +22,7 @@ impl Drop for Bomb {
     }
 }
 
-/// Where the attempt panics.
+/// The point at which an attempt panics.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Place {
     Nowhere,
@@ -39,7 +39,7 @@ enum Place {
 #[derive(Serialize, Deserialize)]
 struct Mine(Place);
 
-/// A result that panics where the job says.
+/// A job result that can panic when it is serialized or dropped.
 struct Trap(Place);
 
 impl Serialize for Trap {
@@ -82,7 +82,8 @@ impl fmt::Display for Unprintable {
 
 impl std::error::Error for Unprintable {}
 
-/// Its future is made by a call that may panic before there is any.
+/// Panics at the requested point. This is not an `async fn`, so that it can also panic before it
+/// returns its future.
 fn mine(Mine(place): Mine) -> impl Future<Output = Result<Trap, JobError>> {
     assert_ne!(place, Place::Call, "before the first poll");
     async move {
@@ -150,11 +151,11 @@ async fn an_attempt_that_panics_anywhere_ends_and_its_slot_comes_back() {
     let ticket = mesh.enqueue(Enqueue::new(&Extracting)).await.unwrap();
     let outcome = within(mesh.outcome(&ticket)).await.unwrap();
     assert!(outcome.into_result().unwrap_err().to_string().contains(none));
-    // The one slot is there for the next.
+    // The node's only slot is free again.
     let ticket = mesh.enqueue(Enqueue::new(&Mine(Place::Nowhere))).await.unwrap();
     within(mesh.outcome(&ticket)).await.unwrap().into_result().unwrap();
 
-    // A drain drops what does not return in time.
+    // A drain drops a handler that does not return in time.
     let endless = Enqueue::new(&Mine(Place::DropAtTimeout)).timeout(Duration::from_secs(600));
     let ticket = mesh.enqueue(endless).await.unwrap();
     within(async {

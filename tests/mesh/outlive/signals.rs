@@ -60,12 +60,14 @@ fn program_with_a_server(arguments: &[&str]) {
     });
 }
 
-/// Joined to what waits for signals, it comes after the first poll of that.
+/// Prints `ready`. If joined with the future that handles signals, this runs after that future's
+/// first poll.
 async fn say_ready() {
     println!("ready");
 }
 
-/// Starts it, and returns what it has said by the time that its job has begun.
+/// Starts the server process, and waits until its job has started. Returns the process, its stdout
+/// and its output so far.
 fn start(folder: &Path, way: &str, ms: u64) -> (Child, BufReader<ChildStdout>, String) {
     let mut process = role::command("server", &[folder.to_str().unwrap(), way, &ms.to_string()])
         .stdout(Stdio::piped())
@@ -83,7 +85,7 @@ fn signal(process: &Child, signal: Signal) {
     kill_process(Pid::from_child(process), signal).unwrap();
 }
 
-/// All that it has said, when it has ended.
+/// Waits for the process to exit, and returns all of its output.
 fn rest((mut process, mut stdout, mut said): (Child, BufReader<ChildStdout>, String)) -> String {
     until("the process exits", || process.try_wait().unwrap().is_some());
     stdout.read_to_string(&mut said).unwrap();
@@ -117,7 +119,8 @@ fn a_second_signal_ends_it_at_once() {
     assert!(said.contains("None false true"), "{said}");
 }
 
-/// The program that everybody writes first: the server ends the `System`, and the node with it.
+/// Covers a common mistake: the server handles the signal and stops the `System`, which also stops
+/// the node.
 #[test]
 fn a_server_that_ends_the_system_first_is_told_of() {
     role::play("server", program_with_a_server);

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::child::{ChildNode, Stuck, TERM, play_child, stuck};
 use super::common::{join, node, shut_down, values, within};
 
-/// What the jobs of one test share: how they are let go, and which have begun, in order.
+/// State shared by a test's jobs: the semaphore that releases them, and their starts in order.
 struct Gate {
     open: Semaphore,
     begun: Mutex<Vec<(u64, Instant)>>,
@@ -33,7 +33,7 @@ impl Job for Gated {
     type Output = u32;
 }
 
-/// Waits for the gate, or its time.
+/// Sleeps for `ms` milliseconds, or waits for the gate if `ms` is 0.
 async fn gated(job: Gated, gate: Data<Arc<Gate>>, cx: JobContext) -> Result<u32, JobError> {
     gate.begun.lock().unwrap().push((job.nth, Instant::now()));
     if job.ms == 0 {
@@ -71,7 +71,7 @@ fn jobs(count: u64, ms: u64) -> Vec<Enqueue<Gated>> {
     (0..count).map(|nth| Enqueue::new(&Gated { nth, ms })).collect()
 }
 
-/// The attempts that the store counts, of running jobs and of all others.
+/// Returns the stored attempt counts of the running jobs, and those of the other jobs.
 async fn attempts(mesh: &Mesh, tickets: &[Ticket<Gated>]) -> (Vec<u32>, Vec<u32>) {
     let rows = mesh.lookup(tickets.iter().map(Ticket::id).collect()).await.unwrap();
     let of = |running: bool| {
@@ -89,7 +89,7 @@ async fn one_slot_runs_one_job_and_a_drain_starts_none_and_takes_no_attempt() {
     let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
     first.until_begun(1).await;
     assert_eq!(attempts(&mesh, &tickets).await, (vec![1], vec![0; 4]));
-    // The drain waits for the one, which returns then.
+    // Release the running job while the drain is waiting for it.
     let drain = mesh.shutdown(Duration::from_secs(30));
     let open = async {
         tokio::task::yield_now().await;
@@ -111,7 +111,7 @@ async fn a_drain_takes_back_what_was_started_ahead() {
     let folder = folder_in_memory();
     let first = gate();
     let mesh = with(node("one", folder.path()).slots(1), &first).start().await.unwrap();
-    // Jobs that take no time are started ahead.
+    // Short jobs make the node start later jobs in advance.
     let warm = mesh.enqueue_all(jobs(50, 1)).await.unwrap();
     values(&mesh, &warm).await;
     let tickets = mesh.enqueue_all(jobs(5, 0)).await.unwrap();
@@ -181,7 +181,8 @@ async fn a_killed_attempt_that_was_the_only_one_is_told_from_a_failure() {
     shut_down(&front).await;
 }
 
-/// Stops a node while it does not hold the lock of its database: nobody could write until it goes on.
+/// Pauses the child while it does not hold the write lock. Otherwise no process could write until
+/// the child resumes.
 pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
     let database = rusqlite::Connection::open(database).unwrap();
     // By default rusqlite waits 5 s for the lock, which is several lease terms.
@@ -202,7 +203,7 @@ pub(crate) fn stop_between_writes(child: &ChildNode, database: &Path) {
 async fn a_stopped_process_is_no_crash_and_a_killed_one_is() {
     play_child();
     let folder = folder_in_memory();
-    // It reaps, and runs nothing.
+    // This node reaps leases, but runs no jobs.
     let front = node("front", folder.path()).slots(0).lease_term(TERM).job_elsewhere::<Stuck>();
     let front = front.start().await.unwrap();
     let job = Enqueue::new(&Stuck).max_attempts(50);
@@ -257,7 +258,8 @@ async fn the_next_free_slot_takes_the_highest_priority_of_any_backlog() {
             mesh.lookup(vec![urgent.id()]).await.unwrap()[0].state != JobState::Queued
         })
         .await;
-        // The node's store answers this write after the claim, so the node then holds the job.
+        // The store replies to this write after it replies to the claim, so the urgent job is then
+        // in the deque.
         assert_eq!(mesh.cancel_all(vec![tickets[499].id()]).await.unwrap().len(), 1);
         gate.open.add_permits(1);
         gate.until_begun(3).await;

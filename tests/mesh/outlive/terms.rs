@@ -11,13 +11,13 @@ use super::child::{ChildNode, Stuck, play_child, stuck};
 use super::common::{node, shut_down, values, within};
 use super::starts::stop_between_writes;
 
-/// A node that runs nothing.
+/// Starts a node that runs no jobs.
 async fn front(folder: &Path) -> Mesh {
     let front = node("front", folder).slots(0).job_elsewhere::<Stuck>();
     front.start().await.unwrap()
 }
 
-/// A node on which no job is stuck.
+/// Starts a node on which `Stuck` jobs finish.
 async fn another(folder: &Path) -> Mesh {
     let two = node("two", folder).job(stuck);
     two.poll_interval(Duration::from_millis(50)).start().await.unwrap()
@@ -30,7 +30,7 @@ async fn a_kill_lets_no_job_of_a_serial_key_pass_the_one_that_ran() {
     let front = front(folder.path()).await;
     let jobs = (0..4).map(|_| Enqueue::new(&Stuck).serial("k"));
     let tickets = front.enqueue_all(jobs).await.unwrap();
-    // It has four slots, and one job at a time to run.
+    // The child has four slots, but the serial key lets it start only one job.
     ChildNode::join(&front, folder.path(), 4, 1).await.kill();
     let two = another(folder.path()).await;
     assert_eq!(values(&front, &tickets).await, [2, 1, 1, 1], "only the first had begun");

@@ -6,7 +6,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, s
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-/// Twice what the socket buffers and the server's write buffer hold together.
+/// Twice the combined capacity of the socket buffers and the server's write buffer.
 const OVERFLOW_BYTES: u64 = 256 << 10;
 
 #[actix::test]

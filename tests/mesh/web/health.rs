@@ -38,7 +38,8 @@ async fn a_blocked_thread_is_named_and_a_silent_store_costs_only_readiness() {
     }
 }
 
-/// A Kubernetes service may list its only replica after that node has started. The relay stands for it.
+/// A Kubernetes service may only list its single replica after that node has started. A TCP relay
+/// simulates the service.
 #[actix::test]
 async fn a_node_whose_only_seed_turns_out_to_be_itself_is_ready() {
     let service = TcpListener::bind("127.0.0.1:0").await.unwrap();

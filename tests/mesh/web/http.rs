@@ -103,7 +103,7 @@ async fn with_a_token_nothing_is_shown_without_it_and_guesses_are_limited() {
             .0
     };
     assert_eq!((with(&token).await, with("guess").await), (200, 401));
-    // A client that repeats an outdated token locks nobody out.
+    // Repeating the same wrong token does not lock out other clients.
     assert_eq!(join_all((0..100).map(|_| with("guess"))).await, [401; 100]);
     assert_eq!(with(&token).await, 200);
     let guesses: Vec<_> = (0..100).map(|n| format!("guess{n}")).collect();
@@ -116,7 +116,8 @@ async fn a_stall_of_the_server_is_not_charged_to_its_clients() {
     let folder = tempfile::tempdir().unwrap();
     let node = Running::start(folder.path(), NODE).await;
     let mut stream = TcpStream::connect(node.address).await.unwrap();
-    // The server accepts connections in order, so the first one's timeout has then begun.
+    // The server accepts connections in order, so this response proves that the first connection's
+    // timeout has started.
     assert_eq!(ask(node.address, "GET /page.css", &[]).await.0, 200);
     node.signal(Signal::STOP);
     tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;

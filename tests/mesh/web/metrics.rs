@@ -1,10 +1,11 @@
-//! The contents of `/metrics`.
+//! Tests the contents of `/metrics`.
 
 use meshwork::prelude::*;
 use meshwork_test_support::wait::eventually;
 use meshwork_test_support::web::{Script, ask, metrics, script, serve};
 
-/// Returns the metrics of a node on SQLite once it has counted a job. A store in memory has no size.
+/// Returns a node's metrics once its census includes a job. Uses SQLite, because the memory store
+/// reports no size.
 async fn scrape_counts() -> String {
     let folder = tempfile::tempdir().unwrap();
     let node = Mesh::builder("b").store(Store::sqlite(folder.path().join("jobs.db")));
@@ -48,7 +49,7 @@ async fn metrics_are_bounded_and_include_all_that_rules_and_panels_name() {
     }
 }
 
-/// Returns the value of a series, given without its prefix.
+/// Returns the value of `series`, whose name omits the `meshwork_` prefix.
 fn value(text: &str, series: &str) -> f64 {
     let value = text.lines().find_map(|line| line.strip_prefix(&format!("meshwork_{series} ")));
     value.unwrap_or_else(|| panic!("{series} is missing from {text}")).parse().unwrap()
@@ -57,7 +58,7 @@ fn value(text: &str, series: &str) -> f64 {
 #[actix::test]
 async fn every_series_of_an_alert_exists_before_the_first_job() {
     let mesh = Mesh::builder("a").job(script).start().await.unwrap();
-    // A scrape waits for the first count too, but gives up on a stalled machine.
+    // A scrape also waits for the first census, but can time out on a stalled machine.
     eventually("the store is counted", async || mesh.overview().await.counted_ms.is_some()).await;
     let page = serve(&mesh);
     let text = ask(page.address(), "GET /metrics", &[]).await.1;

@@ -1,4 +1,4 @@
-//! The HTTP server of a node, tested without a browser.
+//! Tests a node's HTTP server without a browser.
 
 mod events;
 mod fair;

@@ -1,4 +1,4 @@
-//! What must hold for any bytes that come from the network.
+//! Properties that must hold for any bytes received from the network.
 #![allow(unreachable_pub, reason = "the library of tests/fuzz exports this module")]
 
 use meshwork_protocol::id::{Generation, NodeId, StoreId};
@@ -22,10 +22,10 @@ use meshwork_protocol::wire::stream::{
 
 const MESH: MeshId = MeshId(1);
 
-/// They are refused, or are a message that reads back as itself.
+/// Checks that `bytes` are either rejected, or decode to a datagram that round-trips.
 pub fn datagram(bytes: &[u8]) {
     if bytes.len() > DATAGRAM_BYTES_MAX {
-        // No socket reads more.
+        // The socket never reads a longer datagram.
         return;
     }
     sealed_datagram(bytes);
@@ -42,8 +42,8 @@ fn local(encryption: Encryption) -> Local {
     Local { port: Port::Gossip, mesh: MeshIdentity::new("mesh", StoreId(1), 150), me, keyring }
 }
 
-/// A node with a key takes none of them, whatever header they get. What a member has sealed it takes once, if it is a
-/// message.
+/// Checks that a node with a key rejects the raw bytes under any header. If a member seals them and
+/// they are a valid message, the node must accept them exactly once.
 fn sealed_datagram(bytes: &[u8]) {
     let Local { me, keyring, .. } = local(Encryption::Require);
     let to = Addressee { node: me.node.clone(), generation: me.generation };
@@ -62,7 +62,8 @@ fn sealed_datagram(bytes: &[u8]) {
     assert_eq!(take(&sealed), None);
 }
 
-/// A handshake and a first frame, in which `change` may replace the payload of each step; whether all four passed.
+/// Runs a handshake and sends the first frame, letting `change` replace the payload of each step.
+/// Returns whether all four steps succeeded.
 pub fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) -> Vec<u8>) -> bool {
     let local = local(encryption);
     let mut carry = |step, frame: Vec<u8>| change(step, &frame[FRAME_HEADER_BYTES..]);
@@ -78,8 +79,8 @@ pub fn shake(encryption: Encryption, mut change: impl FnMut(u8, &[u8]) -> Vec<u8
     steps().is_ok()
 }
 
-/// The first byte chooses a stage of encryption and a step, whose payload the others replace. A sealed stream passes only
-/// if that changes nothing.
+/// Checks that an encrypted handshake succeeds only if it is unmodified. The first byte selects the
+/// encryption mode and a step, and the remaining bytes replace that step's payload.
 pub fn handshake(bytes: &[u8]) {
     let Some((choice, payload)) = bytes.split_first() else { return };
     let (encryption, mut is_unchanged) = (Encryption::ALL[usize::from(choice / 4 % 3)], true);
@@ -91,7 +92,7 @@ pub fn handshake(bytes: &[u8]) {
     assert!(passed == is_unchanged || encryption == Encryption::Accept && passed);
 }
 
-/// The same as [`datagram`], frame by frame, as one after the other comes over a connection.
+/// Splits `bytes` into frames as a connection would, and checks each one like [`datagram`].
 pub fn frames(mut bytes: &[u8]) {
     let (mut requests, mut responses) = (RequestReader::default(), ResponseReader::default());
     while let Some((header, rest)) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>() {

@@ -1,4 +1,4 @@
-//! Counts the requests, the virtual time and the crashes that messages to durable actors cost.
+//! Tests the cost of messages to durable actors, in store requests, virtual time and crashes.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ fn hot_key_returns_to_the_direct_path_after_a_stored_message() {
             }
             requests(world)
         };
-        // The calls are stored while the second kind of message waits for its retry.
+        // With `Act::Retry`, the calls are stored while the enqueued message waits for its retry.
         for (act, calls) in [(Act::Succeed, 30), (Act::Retry, 300)] {
             let mut order = to(0, 0);
             order.play.attempts.insert(0, (ms(0), act));
@@ -143,8 +143,9 @@ fn jobs_and_messages_share_a_mesh_wide_limit() {
 #[test]
 fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
     for_seeds(40, |seed| {
-        // The store cannot count a crash of a call that it does not have, or of a follower. A call that is
-        // repeated behind other messages leads a turn, so it is never both.
+        // The store cannot count a crash against an unstored call, or against a message that is not
+        // the first of its turn. At most one crash goes uncounted, because a call that is retried
+        // behind other messages starts a new turn.
         for (path, ahead, uncounted) in
             [(Path::Enqueue, 0, 0), (Path::Enqueue, 8, 1), (Path::Call, 0, 1), (Path::Call, 8, 1)]
         {
@@ -176,7 +177,8 @@ fn poison_message_exceeds_its_crash_budget_only_without_a_claim() {
 
 #[test]
 fn idle_hosts_only_poll() {
-    // Neither a distant timer nor a backlog of jobs is work for a host. The backlog wakes each one once a second.
+    // Neither a distant timer nor a backlog of jobs gives an actor host any work. The backlog wakes
+    // each host once per second.
     for (jobs, max) in [(0, 45), (100, 130)] {
         let mut world = mesh(1, small());
         world.message(0, Path::Call, to(0, 0), Deed::Arm { name: 0, ms: 600_000, ticks: 1 });
@@ -227,7 +229,8 @@ fn stored_calls_stay_ahead_of_a_timer_while_their_read_is_repeated() {
         let slow = world.message(0, Path::Call, to(0, 1_500), Deed::Write);
         world.run_for(ms(50));
         let waiting = world.message(0, Path::Call, to(0, 0), Deed::Write);
-        // The slow call ends during the outage, which is longer than its lead over the timer.
+        // The slow call finishes during the outage. The outage lasts longer than the interval
+        // between sending that call and the timer's due time.
         world.run_for(ms(1_400));
         (0..3).for_each(|host| world.set_store_reachable(host, false));
         world.run_for(ms(750));

@@ -1,4 +1,5 @@
-//! Checks that durable actors handle each message once and in order, over both paths and under faults.
+//! Checks that durable actors handle each called or enqueued message once and in order, even under
+//! faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,18 +42,18 @@ fn mesh_with(seed: u64, config: JobsConfig, mut prepare: impl FnMut(&mut World, 
     world
 }
 
-/// Returns a job that succeeds after this time.
+/// Returns a job that succeeds after `takes_ms`.
 pub(crate) fn job(takes_ms: u64) -> Order {
     Order { play: Play { attempts: vec![(ms(takes_ms), Act::Succeed)] }, ..Order::default() }
 }
 
-/// Returns a message to the actor `key` that succeeds after this time.
+/// Returns a message to the actor `key` that succeeds after `takes_ms`.
 pub(crate) fn to(key: usize, takes_ms: u64) -> Order {
     let key = Some(address(Ledger::NAME, &key.to_string()));
     Order { key, kind: Kind::Message, max_attempts: 20, ..job(takes_ms) }
 }
 
-/// A mesh with random limits, code, work and faults.
+/// A mesh with random limits, code versions, workload and faults.
 struct Scenario {
     world: World,
     rng: Rng,
@@ -60,7 +61,8 @@ struct Scenario {
     sent: Vec<JobId>,
 }
 
-/// Chooses the code of a node. The first one runs every kind of message.
+/// Deploys random handlers and a random actor version on `host`. Host 0 handles every kind of
+/// message.
 fn deploy(world: &mut World, rng: &mut Rng, host: HostIx, versions: &[Version]) {
     world.deploy(host, &KINDS[..if host == 0 { 3 } else { rng.usize(1..12).min(3) }]);
     world.deploy_actors(host, *rng.choice(versions).unwrap());
@@ -160,7 +162,8 @@ impl Scenario {
         }
     }
 
-    /// Ends the drains, and makes sure that one node can run every message on every state.
+    /// Finishes the drains, and ensures that host 0 can handle every message and read every actor's
+    /// state.
     fn finish_deployment(&mut self) {
         let world = &mut self.world;
         for host in 0..NODES {
@@ -214,7 +217,8 @@ pub(crate) fn check(world: &mut World) {
     }
 }
 
-/// Returns `true` if a message was running in too many crashes or expiries, and waits for an operator.
+/// Returns `true` if a message was interrupted by too many crashes or lease expiries, and now waits
+/// for an operator.
 fn is_lost(world: &mut World, job: JobId) -> bool {
     matches!(world.row_of(job).and_then(|row| row.recorded), Some(Recorded::Interrupted { .. }))
 }
@@ -224,7 +228,8 @@ pub(crate) fn receipt(world: &mut World, job: JobId) -> Option<Receipt> {
     Some(serde_json::from_str(&reply).unwrap())
 }
 
-/// Returns an actor's entries, after checking their replies, its new field and its timers.
+/// Returns an actor's ledger entries, after checking their replies, the field added by
+/// `Version::NewField`, and the actor's timers.
 fn checked_entries(world: &mut World, key: &StateKey) -> Vec<JobId> {
     let Some(record) = world.ask(&ReadTurn::state(key.clone())).0.record else { return Vec::new() };
     let record: Record = serde_json::from_str(&record).unwrap();
@@ -246,7 +251,8 @@ fn checked_entries(world: &mut World, key: &StateKey) -> Vec<JobId> {
     ledger.entries
 }
 
-/// Checks that each success is in the state, after every message that was acknowledged before it was sent.
+/// Checks that each successful message is in `entries`, and follows all messages that were
+/// acknowledged before it was sent.
 fn check_order(world: &mut World, sent: &[(JobId, Wanted)], entries: &[JobId]) {
     let mut handled = Vec::new();
     for (job, wanted) in sent {
@@ -273,7 +279,8 @@ fn paths(world: &mut World) -> BTreeSet<&'static str> {
     assert!(of_hosts < allowed, "the hosts have sent {of_hosts} requests");
     let has_succeeded =
         |job| world.standing_of(&job).is_some_and(|it| it.state == JobState::Succeeded);
-    // A call that was stored and then led a turn has begun under a claim.
+    // A call that was stored and then ran first in a turn was claimed, so it does not count as
+    // direct.
     let led: BTreeSet<_> =
         world.wanted().filter(|it| it.1.begun.is_some()).map(|it| *it.0).collect();
     let paths = requests.iter().flat_map(|it| it.2.turns()).flat_map(|turn| {

@@ -19,9 +19,9 @@ const SLOTS: usize = 8;
 #[derive(Clone, Copy, Debug)]
 enum Way {
     Node,
-    /// It knows the key's owner, but cannot nudge it.
+    /// The command line knows the key's owner, but cannot nudge it.
     CommandLine,
-    /// It does not know the key's owner.
+    /// A SQL client does not know the key's owner.
     Sql,
 }
 
@@ -77,7 +77,8 @@ impl Mesh {
         }
     }
 
-    /// Enqueues jobs of 50 ms on average, at random times that fill the share `load` of the slots.
+    /// Enqueues jobs that take 50 ms on average, at random intervals chosen to keep the fraction
+    /// `load` of the slots busy.
     fn offer(&mut self, way: Way, jobs: usize, load: f64, key: impl Fn(&mut Self) -> String) {
         let gap = ms(50).div_f64(load * (self.ring.len() * SLOTS) as f64);
         for _ in 0..jobs {
@@ -88,7 +89,8 @@ impl Mesh {
         settle(&mut self.world);
     }
 
-    /// Returns the share of the keyed jobs that ran on one of the first `nodes` nodes of their key.
+    /// Returns the fraction of keyed jobs that ran on one of their key's first `nodes` successors
+    /// on the ring.
     fn share_on_first(&self, nodes: usize) -> f64 {
         let hits = self.world.wanted().filter_map(|(_, job)| {
             let first = self.ring.successors(job.order.key.as_deref()?, nodes);
@@ -98,7 +100,7 @@ impl Mesh {
         hits.iter().filter(|is_hit| **is_hit).count() as f64 / hits.len() as f64
     }
 
-    /// Returns the share of the slots' time that was used, from the first start to the last.
+    /// Returns the fraction of slot time that was used between the first and the last start.
     fn utilisation(&self) -> f64 {
         let starts = || self.world.wanted().filter_map(|(_, job)| job.begun);
         let span = starts().max().zip(starts().min()).map(|(to, from)| to.saturating_since(from));
@@ -199,7 +201,7 @@ fn a_job_that_is_enqueued_while_its_owner_leaves_waits_for_no_poll() {
     for enqueued_at in 0..20 {
         let mut mesh = Mesh::new(4);
         let order = Order { key: Some(mesh.key_of(&node(3))), ..Order::default() };
-        // The owner acts on no further nudge.
+        // Prevent further nudges from reaching the owner.
         (0..3).for_each(|host| mesh.world.cut(host, 3));
         for tick in 0..20 {
             if tick == enqueued_at {

@@ -1,4 +1,4 @@
-//! Tests that a node which fails its jobs, or crashes, does not hurt the jobs of the others.
+//! Tests that a node that fails its jobs or crashes does not harm the jobs of other nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::jobs_common::{ms, settle, small};
 
 const TERM: Duration = Duration::from_secs(15);
 
-/// A mesh with default settings, whose nodes have the same handlers.
+/// Returns a mesh with default settings, whose nodes have the same handlers.
 fn mesh(seed: u64, nodes: usize, slots: usize) -> World {
     let config = JobsConfig {
         deque: DequeConfig::default(),
@@ -67,7 +67,8 @@ fn run_backlog(world: &mut World, at: HostIx, tenants: usize) -> Duration {
 
 #[test]
 fn broken_nodes_kill_no_job_and_cost_little_throughput() {
-    // The broken nodes of four, the node that accepts the jobs, and the number of tenants.
+    // Each case lists which of the four nodes are broken, the node that accepts the jobs, and the
+    // number of tenants.
     let cases: [(&[HostIx], HostIx, usize); 5] =
         [(&[3], 0, 1), (&[0], 0, 1), (&[2], 2, 3), (&[1], 0, 150), (&[0, 3], 1, 1)];
     for_seeds(20, |seed| {

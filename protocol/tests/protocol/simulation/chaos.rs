@@ -9,7 +9,7 @@ use meshwork_protocol::sim::{Faults, Order, StoreFaults, World};
 
 use super::jobs_common::{TERM, calm, mail, ms, small, swim, unlink_some};
 
-/// Any job. Most have a limit key if the mesh has limits.
+/// Returns a random job. Most jobs get a limit key if the mesh has limits.
 fn order(rng: &mut fastrand::Rng, has_limits: bool) -> Order {
     let tenant = ["one", "slow", "patient"][rng.usize(..3)];
     let attempts = (0..rng.usize(1..4)).map(|_| {
@@ -49,13 +49,13 @@ fn after(job: JobId, must_succeed: bool) -> Prerequisite {
     Prerequisite { job, must_succeed }
 }
 
-/// A mesh with jobs to which everything happened, and to which nothing happens any more: its jobs are
-/// still to end. `prepare` changes it before anything happens.
+/// Runs a mesh with random jobs and faults, and then stops the faults. The returned mesh may still
+/// have unfinished jobs. `prepare` runs before the first job or fault.
 pub(crate) fn chaos(seed: u64, prepare: impl FnOnce(&mut World)) -> World {
     chaos_with(small(), seed, prepare)
 }
 
-/// The same with nodes that are configured so.
+/// Like [`chaos`], but configures the nodes with `config`.
 pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mut World)) -> World {
     let mut rng = fastrand::Rng::with_seed(seed ^ 0x10b5);
     let nodes = rng.usize(3..=6);
@@ -79,7 +79,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
                 for _ in 0..rng.usize(1..12) {
                     let mut order = order(&mut rng, has_limits);
                     if !jobs.is_empty() && rng.u32(0..6) == 0 {
-                        // On any: whether that is stored by then, nobody knows.
+                        // Depend on a random earlier job, which may not be stored yet.
                         order.terms.after =
                             Some([after(jobs[rng.usize(..jobs.len())], true)].into());
                     }
@@ -114,7 +114,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
             15 if !jobs.is_empty() => world.cancel(jobs[rng.usize(..jobs.len())]),
             16 => jobs.push(world.tick(order(&mut rng, has_limits))),
             17 => {
-                // The server is away for everybody, for less than a lease's term or for longer.
+                // The store is unavailable to all nodes, for up to three lease terms.
                 (0..nodes).for_each(|host| world.set_store_reachable(host, false));
                 world.run_for(TERM.mul_f64(3.0 * rng.f64()));
                 (0..nodes).for_each(|host| world.set_store_reachable(host, true));
@@ -129,7 +129,7 @@ pub(crate) fn chaos_with(config: JobsConfig, seed: u64, prepare: impl FnOnce(&mu
     }
     calm(&mut world);
     for host in 0..nodes {
-        // Without its seed a newcomer has nobody to join by.
+        // Always restart host 0, because it is the seed through which the other nodes join.
         if world.hosts()[host].machines.is_none() && (host == 0 || rng.bool()) {
             world.start(host);
         }

@@ -1,4 +1,4 @@
-//! Batch handlers under limits, crashes, pauses, partitions and a flaky store.
+//! Tests batch handlers under limits, crashes, pauses, partitions and a flaky store.
 
 use meshwork_protocol::fair::{Limits, Sharing, TenantOptions, Tenants};
 use meshwork_protocol::job::{Due, JobState};
@@ -14,7 +14,7 @@ fn config(max_jobs: usize, wait_ms: u64) -> JobsConfig {
     JobsConfig { chunks, ..small() }
 }
 
-/// A job of the batch handler.
+/// Returns a job for the batch handler.
 fn order(takes_ms: u64, act: Act) -> Order {
     Order {
         play: Play { attempts: vec![(ms(takes_ms), act)] },
@@ -72,7 +72,8 @@ fn a_crash_while_a_chunk_fills_costs_its_jobs_nothing() {
         let mut world =
             World::mesh_with_jobs(seed, swim(), config(50, 2_500), Faults::lossy(0.0), 1);
         world.run_for(ms(1_000));
-        // Some are claimed by their insert, and the others from the store.
+        // Half of the jobs are inserted already claimed, and the others are claimed from the store
+        // later.
         let job = |n: u64| Order {
             max_attempts: 1,
             due_after: ms(n % 2 * 100),

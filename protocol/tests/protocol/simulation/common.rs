@@ -8,7 +8,7 @@ use meshwork_protocol::sim::{Faults, World};
 /// The protocol period of [`fast`].
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
-/// A configuration with short periods.
+/// Returns a SWIM configuration with short periods.
 pub(crate) fn fast() -> SwimConfig {
     SwimConfig {
         protocol_period: PERIOD,
@@ -18,8 +18,8 @@ pub(crate) fn fast() -> SwimConfig {
     }
 }
 
-/// A mesh to which everything happened, over a lossy network, and to which nothing happens any more:
-/// its tables are still to converge.
+/// Runs a mesh with random faults over a lossy network, and then stops the faults. The member
+/// tables of the returned mesh may not have converged yet.
 pub(crate) fn chaos(seed: u64) -> World {
     let mut rng = fastrand::Rng::with_seed(seed ^ 0x5eed);
     let nodes = rng.usize(3..=9);
@@ -43,7 +43,8 @@ pub(crate) fn chaos(seed: u64) -> World {
             6 => world.network.unblock_all(),
             7 if up && !world.is_paused(host) => world.leave(host),
             _ if !up => {
-                // The seed keeps its address: it is all that some have to find the others by.
+                // The seed keeps its address, because some nodes have no other way to find the
+                // mesh.
                 if host != 0 && rng.u32(0..3) == 0 {
                     world.move_host(host);
                 }
@@ -59,7 +60,7 @@ pub(crate) fn chaos(seed: u64) -> World {
         if it.leaving {
             world.crash(host);
         }
-        // Without its seed a newcomer has nobody to join by.
+        // Always restart host 0, because it is the seed through which the other nodes join.
         if world.hosts()[host].machines.is_none() && (host == 0 || rng.bool()) {
             world.start(host);
         }

@@ -1,5 +1,5 @@
-//! Debounced jobs under crashes, pauses and a flaky store. The simulator checks their invariant after
-//! every step.
+//! Tests debounced jobs under crashes, pauses and a flaky store. The simulator checks the debounce
+//! invariant after every step.
 
 use meshwork_protocol::job::{Debounce, Prerequisite, Terms};
 use meshwork_protocol::sim::jobs::{Act, Play};

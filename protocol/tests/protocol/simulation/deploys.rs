@@ -15,11 +15,11 @@ use super::jobs_common::{ms, settle, small, swim};
 
 const HOSTS: usize = 6;
 
-/// What the old and the new version of the application run.
+/// The job types of the old and the new version of the application.
 const OLD: &[Kind] = &[Kind::Common, Kind::Rare];
 const NEW: &[Kind] = &[Kind::Rare, Kind::New];
 
-/// A poll interval and its jitter: what a lost nudge costs at most.
+/// The longest delay that a lost nudge can cause: one poll interval plus jitter.
 const WAITS_AT_MOST: Duration = Duration::from_millis(1_200);
 
 fn old_mesh(seed: u64) -> World {
@@ -46,7 +46,8 @@ fn submit(world: &mut World, rng: &mut fastrand::Rng, kind: Kind) {
     world.submit(rng.usize(0..HOSTS), order);
 }
 
-/// The longest that a job waited for its first poll, from its acceptance, or from `served` on.
+/// Returns the longest time that a job of `kind` waited to start, measured from its acceptance or
+/// from `served`, whichever is later.
 fn longest_wait(world: &World, kind: Kind, served: Instant) -> Duration {
     let jobs = world.wanted().filter(|(_, wanted)| wanted.order.kind == kind);
     let waits = jobs.map(|(job, wanted)| {
@@ -67,7 +68,7 @@ fn a_rolling_deployment_loses_no_job_and_none_waits_longer_than_for_its_node() {
         let mut new_runs = None;
         for host in 0..HOSTS {
             for _ in 0..12 {
-                // The last old host is about to go: nobody makes old jobs any more.
+                // Stop submitting jobs of the old type before the last old host is upgraded.
                 if host + 1 < HOSTS {
                     submit(&mut world, &mut rng, Kind::Common);
                 }

@@ -15,7 +15,7 @@ use meshwork_test_support::sized;
 
 const SEEDS: u64 = 200;
 
-/// Runs each seed and holds its digest against `golden`, a file of `tests/golden`.
+/// Runs each seed, and compares its digest with the file `golden` in `tests/golden`.
 fn hold(golden: &str, mut run: impl FnMut(u64) -> World) {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(golden);
     let mut digests = String::new();

@@ -19,7 +19,7 @@ fn mesh(seed: u64, config: JobsConfig) -> World {
     world
 }
 
-/// Submits jobs of various lengths and terms for about `duration_ms`.
+/// Submits jobs with random durations and options for about `duration_ms`.
 fn load(world: &mut World, rng: &mut fastrand::Rng, duration_ms: u64) {
     for _ in 0..duration_ms / 50 {
         let act = if rng.u32(..8) == 0 { Act::Retry } else { Act::Succeed };

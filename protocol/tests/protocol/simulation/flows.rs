@@ -1,4 +1,5 @@
-//! Signals, children and compensations, racing with timeouts, cancellation, crashes and a flaky store.
+//! Tests races of signals, children and compensations with timeouts, cancellation, crashes and a
+//! flaky store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -44,7 +45,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
                     sent.insert(world.submit(host, Order { play, ..Order::default() }), [].into());
                 }
             }
-            // Some signals arrive between a poll and its snooze.
+            // Some signals arrive after a flow has checked its mailbox, but before it is suspended.
             world.run_for(ms(if rng.bool() { rng.u64(..8) } else { rng.u64(..300) }));
         }
         settle_flows(&mut world);
@@ -55,7 +56,7 @@ fn no_signal_is_lost_or_repeated_and_every_flow_ends_or_is_undone() {
     assert_eq!(seen_states.into_inner().count_ones(), 3, "flows succeed, die and are cancelled");
 }
 
-/// The simulator's invariants check the order, and `settle_store` that nothing deadlocks.
+/// The simulator's invariants check the order. `settle_store` checks that nothing deadlocks.
 #[test]
 fn families_are_undone_in_order_under_serial_keys_limits_and_retries() {
     let (retries, nested_compensations) = (AtomicU32::new(0), AtomicU32::new(0));

@@ -41,7 +41,8 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
     println!("{seeds} seeds, {:.1} a second", f64::from(seeds) / begun.elapsed().as_secs_f64());
     // Stealing needs a link.
     let possible = if meshwork_test_support::is_unlinked() { 0 } else { 10 };
-    // A victim rarely has to retake its offer, so a shortened run goes on until it has seen that.
+    // A victim rarely has to retake its offer, so try more seeds until every step of a steal has
+    // occurred.
     while (200..1_000).contains(&seeds) && steps.len() < possible {
         seeds += 1;
         println!("further seed {seeds}");
@@ -49,14 +50,15 @@ fn whatever_happens_no_accepted_job_is_lost_and_none_has_two_owners() {
         settle(&mut world);
         steps.extend(world.steal_steps().iter().map(|(_, _, step)| *step));
     }
-    // What never happened was not tried.
+    // Check the coverage: a case that never occurred was not tested.
     assert!(seeds < 200 || steps.len() == possible, "steps of a steal that were seen: {steps:?}");
     assert!(seeds < 200 || not_unique > 0, "no job had a unique key that another had");
 }
 
 #[test]
 fn runs_beyond_the_default_that_have_failed_once() {
-    // The store's clock is ahead when a prerequisite ends; one claim expires a job and starts what waited for it.
+    // These seeds cover two cases: the store's clock is ahead when a prerequisite finishes, and one
+    // claim both expires a job and starts its dependant.
     for seed in [3_667, 8_870] {
         settle(&mut chaos(seed, |_| ()));
     }
@@ -66,7 +68,8 @@ fn runs_beyond_the_default_that_have_failed_once() {
 fn the_job_of_a_tick_runs_once_although_each_node_submits_it() {
     for_seeds(20, |seed| {
         let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 3);
-        // By the time of day of the others it is due when it has ended.
+        // By the wall clocks of the other two nodes, the tick is only due after its job has
+        // finished.
         for (host, ahead_ms) in [5_000, 0, -5_000].into_iter().enumerate() {
             world.set_time_of_day(host, ahead_ms);
         }
@@ -110,7 +113,8 @@ fn what_is_cancelled_while_it_runs_is_not_begun_again_whatever_becomes_of_its_no
         world.allow_false_deaths();
         let jobs: Vec<_> = (0..6)
             .map(|nth| {
-                // It asks for another attempt before word of the cancel can come, or long after.
+                // The job requests a retry either before the cancellation can reach its node, or
+                // long after.
                 let attempts = vec![(ms(rng.u64(400..900)), Act::Retry), (ms(10), Act::Succeed)];
                 world.submit(nth % 3, Order { play: Play { attempts }, ..Order::default() })
             })
@@ -164,8 +168,8 @@ fn a_job_that_ends_its_nodes_is_dead_and_no_crash_is_charged_to_those_beside_it(
     });
 }
 
-/// One job at a time for one tenant, few a second for another, a third whose jobs are refused while they wait
-/// too long; and one at a time of a kind.
+/// Returns per-node limits for three tenants: a concurrency of 1, a rate limit, and a maximum wait
+/// beyond which jobs are rejected. One handler also has a concurrency of 1.
 fn limits() -> Sharing {
     let options = TenantOptions::new;
     let named = [
@@ -199,13 +203,14 @@ fn what_a_limit_held_up_begins_without_waiting_for_a_poll() {
         }
         let start = world.now();
         settle(&mut world);
-        // 40 jobs of 20 ms, one after the other, each with three ways to the store and back.
+        // The 40 jobs run sequentially. Each takes 20 ms plus three round trips to the store.
         let took = world.now().saturating_since(start);
         assert!(took <= ms(2_000), "it took {took:?}");
     });
 }
 
-/// Runs chaos over a store that is broken in one way, until the invariant called `by` sees it.
+/// Runs the chaos scenario on a sabotaged store, and asserts that the invariant named `by` detects
+/// the defect.
 ///
 /// The seed `likely` is tried first. It only saves time, so it may go stale when the simulator changes.
 fn assert_seen(sabotage: Sabotage, by: &str, likely: u64) {

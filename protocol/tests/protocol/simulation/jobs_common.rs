@@ -26,7 +26,7 @@ pub(crate) fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// A membership that notices a death within a few seconds.
+/// Returns a SWIM configuration that detects a crash within a few seconds.
 pub(crate) fn swim() -> SwimConfig {
     SwimConfig {
         protocol_period: PERIOD,
@@ -36,7 +36,7 @@ pub(crate) fn swim() -> SwimConfig {
     }
 }
 
-/// Nodes with little room and two slots each, so that a few jobs are many.
+/// Returns a configuration with a small deque and two slots, so that a few jobs saturate a node.
 pub(crate) fn small() -> JobsConfig {
     JobsConfig {
         deque: DequeConfig { capacity: 12, ..DequeConfig::default() },
@@ -53,12 +53,13 @@ pub(crate) fn small() -> JobsConfig {
     }
 }
 
-/// The longest that anything takes to end once no fault is left: the dead are reaped within two
-/// terms and a scan, three times over if the job's nodes die one after the other; what is due later
-/// is due within 8 s; a client looks again each 2 s.
+/// The time limit for all jobs to finish after the last fault.
+///
+/// A dead node is reaped within two lease terms plus one scan, and a job can lose three nodes in a
+/// row. Delayed jobs are due within 8 s, and clients poll every 2 s.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Lets time pass until every job has ended and its client knows.
+/// Advances time until every job has finished and its client has the outcome.
 pub(crate) fn settle(world: &mut World) {
     let start = world.now();
     while let Err(unsettled) = settled(world) {
@@ -82,7 +83,7 @@ pub(crate) fn settle_store(world: &mut World) {
     assert!(is_idle, "jobs that handlers added are unfinished");
 }
 
-/// A queue that is paused now and then.
+/// Returns the name of the queue that scenarios occasionally pause.
 pub(crate) fn mail() -> QueueName {
     "mail".parse().expect("a valid name")
 }
@@ -99,14 +100,14 @@ pub(crate) fn calm(world: &mut World) {
     world.set_paused(mail(), false);
 }
 
-/// Leaves the nodes only the store, for every fourth seed or if `MESHWORK_UNLINKED` is set.
+/// Calls [`unlink`] for every fourth seed, or always if `MESHWORK_UNLINKED` is set.
 pub(crate) fn unlink_some(world: &mut World, seed: u64) {
     if seed.is_multiple_of(4) || meshwork_test_support::is_unlinked() {
         unlink(world);
     }
 }
 
-/// Leaves the nodes only the store.
+/// Blocks all traffic between nodes, so that they share only the store.
 pub(crate) fn unlink(world: &mut World) {
     world.allow_false_deaths();
     world.network.firewall = Some(Firewall::Everything);

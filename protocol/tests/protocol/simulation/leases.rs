@@ -39,7 +39,7 @@ fn a_crashed_node_is_reaped_as_soon_as_if_every_node_scanned() {
         (&[0], true),
         (&[0, 1], true),
     ];
-    // The last renewal is seen within a period, and must then stay unchanged.
+    // A peer sees the last renewal within one period, and then waits for the lease to expire.
     let limit = small().lease.period() + small().lease.unchanged() + ms(200);
     for_seeds(40, |seed| {
         for (crashed, is_partitioned) in cases {

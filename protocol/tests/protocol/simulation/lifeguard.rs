@@ -10,7 +10,7 @@ use meshwork_protocol::membership::parts::Parts;
 use meshwork_protocol::sim::forecast::{Cluster, run};
 use meshwork_test_support::sized;
 
-/// Deaths that somebody took for true, of members that were healthy, over some runs.
+/// Returns how often a healthy member was declared dead, summed over several runs.
 fn false_deaths(parts: Parts) -> u64 {
     let cluster = Cluster {
         nodes: 24,

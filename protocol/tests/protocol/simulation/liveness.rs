@@ -1,4 +1,4 @@
-//! Checks that due jobs start, and that the places and tokens of limits go to the right jobs.
+//! Checks that due jobs start, and that the permits and rate tokens of limits go to the right jobs.
 
 use std::collections::BTreeSet;
 use std::panic::catch_unwind;
@@ -17,7 +17,8 @@ use super::jobs_common::{mail, ms, settle, small, swim, unlink_some};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A mesh with default deques. Each node serves `mail` (`m`), the default queue (`d`) or both (`b`).
+/// Returns a mesh with default deques, and one node per character of `nodes`. A node serves the
+/// `mail` queue (`m`), the default queue (`d`) or both (`b`).
 fn mesh(seed: u64, nodes: &str, slots: usize) -> World {
     mesh_with(seed, nodes, slots, Sharing::default())
 }
@@ -45,13 +46,13 @@ fn order(length_ms: u64) -> Order {
     Order { play: Play { attempts: vec![(ms(length_ms), Act::Succeed)] }, ..Order::default() }
 }
 
-/// A job of the tenant `acme` with the limit key `k`.
+/// Returns a job of the tenant `acme` with the limit key `k`.
 fn limited(length_ms: u64, is_mail: bool) -> Order {
     let terms = Terms { limit: Some("k".into()), queue: is_mail.then(mail), ..Terms::default() };
     Order { terms, tenant: "acme".parse().unwrap(), ..order(length_ms) }
 }
 
-/// The targets that all [`limited`] jobs match.
+/// Returns the limit targets that all [`limited`] jobs match.
 fn targets() -> [LimitTarget; 3] {
     [LimitTarget::key("k"), LimitTarget::tenant("acme"), LimitTarget::handler("*")]
 }
@@ -64,7 +65,7 @@ fn begun(world: &World) -> usize {
     world.wanted().filter(|(_, job)| job.begun.is_some()).count()
 }
 
-/// Submits a job, and returns how long it takes to begin.
+/// Submits a job, and returns how long it waits to start.
 fn wait_of(world: &mut World, order: Order) -> Duration {
     let (submitted, job) = (world.now(), world.submit(0, order));
     let has_begun =
@@ -99,7 +100,7 @@ fn any_order(rng: &mut fastrand::Rng) -> Order {
     Order { terms, tenant, key, priority: rng.i16(0..3), ..order(length_ms) }
 }
 
-/// Faults suspend the invariant, so these runs have none.
+/// These runs inject no faults, because the liveness invariant is not checked during a fault.
 #[test]
 fn due_jobs_start_in_any_mix_of_limits_queues_and_priorities() {
     for_seeds(RUNS / 2, |seed| {
@@ -116,7 +117,8 @@ fn due_jobs_start_in_any_mix_of_limits_queues_and_priorities() {
             let (host, mut order, mut jobs) =
                 (rng.usize(..nodes.len()), any_order(&mut rng), rng.usize(1..30));
             if rng.u32(0..8) == 0 {
-                // These keep slots or places busy for longer than a job may wait without a reason.
+                // These jobs occupy slots or permits for longer than the liveness invariant lets a
+                // runnable job wait.
                 (order.play, jobs) = (self::order(5_000).play, rng.usize(1..3));
             }
             (0..jobs).for_each(|_| _ = world.submit(host, order.clone()));
@@ -153,7 +155,8 @@ fn an_urgent_job_overtakes_a_backlog_from_any_node() {
             world.run_for(ms(100 + 37 * seed % 1_000));
             let before = begun(&world);
             wait_of(&mut world, Order { priority: 100, ..order(1) });
-            // Both slots may be refilled while it is on its way, and two jobs per slot start ahead.
+            // Up to six jobs can start first: both slots may be refilled before the urgent job
+            // arrives, and two more jobs per slot are started in advance.
             let urgent = world.wanted().last().unwrap().1.begun.unwrap();
             let earlier = world.wanted().filter(|(_, job)| job.begun.is_some_and(|at| at < urgent));
             let others = earlier.count() - before;
@@ -242,7 +245,7 @@ fn a_node_without_a_free_slot_does_not_retake_a_place_for_its_priority() {
         flood(&mut world, 30, &limited(10, true));
         world.run_for(3 * SECOND);
         assert_eq!(begun(&world), 31);
-        // The first free slot still brings the higher priority.
+        // The higher-priority jobs still start as soon as their node has a free slot.
         world.run_for(19 * SECOND);
         assert_eq!(begun(&world), 35);
     });
@@ -286,7 +289,8 @@ fn a_job_behind_a_long_one_is_stolen_although_earlier_jobs_were_too_short_to_ste
         flood(&mut world, 20, &Order { pinned: true, ..order(0) });
         world.run_for(SECOND);
         world.submit(0, Order { pinned: true, ..order(60_000) });
-        // More than the node starts ahead, which it would give back by itself.
+        // Submit more jobs than the node starts in advance, because it would release those without
+        // a steal.
         flood(&mut world, 6, &order(0));
         let wait = wait_of(&mut world, order(0));
         assert!(wait <= 2 * SECOND, "{wait:?}");
@@ -297,7 +301,7 @@ fn a_job_behind_a_long_one_is_stolen_although_earlier_jobs_were_too_short_to_ste
 fn a_job_that_is_kept_out_of_a_free_slot_is_stolen_although_earlier_jobs_were_short() {
     for_seeds(20, |seed| {
         let mut world = mesh(seed, "bb", 2);
-        // The node then keeps a slot for this tenant.
+        // These jobs make the node reserve a slot for their tenant.
         flood(&mut world, 20, &Order { pinned: true, ..limited(0, false) });
         world.run_for(ms(700));
         world.submit(0, Order { pinned: true, ..order(60_000) });
@@ -351,7 +355,8 @@ fn a_rate_token_is_spent_only_by_a_job_that_runs() {
     for_seeds(10, |seed| {
         let mut world = mesh(seed, "b", 1);
         world.set_limit("k".into(), Limit::new().rate(1, 600 * SECOND));
-        // Short jobs make the node start the next ones ahead, and then a long one takes the slot.
+        // Short jobs make the node start further jobs in advance. A long job then occupies the
+        // slot.
         flood(&mut world, 50, &order(1));
         world.submit(0, order(3_000));
         world.run_for(ms(200));

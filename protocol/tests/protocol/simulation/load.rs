@@ -15,7 +15,7 @@ const SLOTS: usize = 8;
 /// The requests that a node sends within this time share a round trip.
 const ONE_MOMENT: Duration = Duration::from_millis(1);
 
-/// An idle mesh whose nodes have the same handlers, and know each other.
+/// Returns an idle mesh whose nodes have the same handlers and have discovered each other.
 fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
     let config = JobsConfig { deque: DequeConfig::default(), slots: SLOTS, ..small() };
     let mut world = World::mesh_with_jobs(1, swim(), config, faults, 0);
@@ -30,10 +30,11 @@ fn mesh(nodes: usize, round_trip: Duration, faults: Faults) -> World {
     world
 }
 
-/// The part of a backlog's run after the nodes have measured their jobs and before it runs out.
+/// Statistics of the steady state: the period after the nodes have measured their jobs, and before
+/// the backlog runs out.
 struct Steady {
     jobs: usize,
-    /// The share of the slots' time that was spent on jobs.
+    /// The fraction of slot time that was spent on jobs.
     utilisation: f64,
     /// The claims, starts, completions and other requests that depend on the number of jobs.
     requests: Vec<(Instant, HostIx, Call)>,
@@ -129,7 +130,8 @@ fn an_idle_mesh_polls_little_and_all_nodes_claim_from_a_new_backlog_at_once() {
     let requests = world.take_requests();
     let polls =
         requests.iter().filter(|(.., call)| matches!(call, Call::Claim(_) | Call::NextDue(_)));
-    // The poller claims once per second and looks twice, and each other node claims twice.
+    // The polling node claims once per second, and checks twice for the next due job. Each other
+    // node claims twice.
     assert!(polls.count() <= 20 + 2 * 2 + 7 * 2, "{requests:?}");
     for _ in 0..300 {
         world.submit(3, Order::default());

@@ -23,11 +23,11 @@ fn id(name: &str) -> NodeId {
     NodeId::new(name).expect("a valid name")
 }
 
-/// A mesh in which everybody sees everybody.
+/// Returns a mesh whose member tables have converged.
 fn settled(seed: u64, nodes: usize) -> World {
     let mut world = World::mesh(seed, fast(), Faults::none(), nodes);
     converge(&mut world, secs(10));
-    // Young nodes exchange state often; let that be over.
+    // Wait out the frequent state exchanges of newly started nodes.
     world.run_for(secs(3));
     world
 }
@@ -37,7 +37,7 @@ fn converge(world: &mut World, limit: Duration) -> Duration {
     took.unwrap_or_else(|| panic!("not converged in {limit:?}: {:?}", converged(world)))
 }
 
-/// The members that died, in `host`'s eyes.
+/// Returns the members that `host` has recorded as dead.
 fn deaths(world: &World, host: HostIx) -> Vec<NodeId> {
     let events = world.hosts()[host].events.iter().map(|(_, event)| event);
     events.filter(|e| e.change == Change::Died).map(|e| e.member.id.clone()).collect()
@@ -48,9 +48,10 @@ fn everybody_says(world: &World, of: &NodeId, state: MemberState) -> bool {
     up.map(|host| host.state_of(of)).all(|seen| seen == Some(state))
 }
 
-/// The longest that a crash can stay unknown to anyone without other faults: some member's round
-/// comes to it (twice a round's length between two probes, at worst), the probe lasts a period, the
-/// suspicion its time, and the news as many periods as it is sent.
+/// Returns the longest time until all members learn of a crash, if there are no other faults.
+///
+/// It is the sum of up to two rounds until the next probe, one period for the probe, the suspicion
+/// timeout, and one period per transmission of the gossip update.
 fn death_bound(config: &SwimConfig, nodes: usize) -> Duration {
     let period = config.protocol_period;
     let rounds = u32::try_from(2 * (nodes - 1)).expect("few nodes");
@@ -120,8 +121,8 @@ fn a_crash_is_known_to_all_within_the_bound() {
             converge(&mut world, secs(1));
         });
     }
-    // SWIM: e/(e-1) = 1.58 periods to the first probe, and one that the probe lasts, less the half
-    // period by which a crash falls between two probes.
+    // SWIM predicts e/(e-1) = 1.58 periods until the first probe, plus one period for the probe.
+    // Subtract half a period, because on average a crash occurs midway between two probes.
     let mean = periods.iter().sum::<f64>() / periods.len() as f64;
     println!("first suspicion after {mean:.2} periods on average");
     let most = 1.1 * (std::f64::consts::E / (std::f64::consts::E - 1.0) + 1.0);
@@ -169,7 +170,7 @@ fn a_stalled_node_does_not_accuse_the_healthy() {
         world.run_for(secs(1));
         for _ in 0..5 {
             world.pause(3);
-            // Longer than a period, shorter than what makes the others suspect it for good.
+            // The pause is longer than a period, but too short for the node to be declared dead.
             world.run_for(Duration::from_millis(250));
             world.resume(3);
             world.run_for(Duration::from_millis(50));
@@ -186,7 +187,8 @@ fn a_stalled_node_does_not_accuse_the_healthy() {
     });
 }
 
-/// It asks on time, and hears the answers when it has given them up (consul 916).
+/// The node sends its probes on time, but processes the replies after they have timed out (consul
+/// 916).
 #[test]
 fn a_node_that_takes_in_late_what_comes_costs_nobody_its_life() {
     for_seeds(16, |seed| {
@@ -204,7 +206,8 @@ fn a_node_that_takes_in_late_what_comes_costs_nobody_its_life() {
     });
 }
 
-/// It has accused some whom it would ask again only when it has taken them for dead.
+/// During the partition, the node suspects members that the normal probe order would only reach
+/// again after their suspicion has timed out.
 #[test]
 fn a_node_that_is_cut_off_for_a_moment_takes_nobody_for_dead_later() {
     for_seeds(4, |seed| {
@@ -221,7 +224,7 @@ fn a_node_that_is_cut_off_for_a_moment_takes_nobody_for_dead_later() {
     });
 }
 
-/// Nobody is asked to help, and those whose turn it is are dead.
+/// Indirect probes are disabled, and several consecutive probe targets are dead.
 #[test]
 fn who_asks_only_the_dead_does_not_take_itself_to_be_isolated() {
     for_seeds(16, |seed| {
@@ -239,7 +242,7 @@ fn who_asks_only_the_dead_does_not_take_itself_to_be_isolated() {
 fn a_bad_link_between_two_is_nobodys_death() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
-        // Datagrams and streams from n1 to n2 are lost, the other way is whole.
+        // Datagrams and streams from n1 to n2 are lost. The opposite direction still works.
         world.cut(1, 2);
         world.run_for(secs(20));
         for host in 0..6 {
@@ -269,7 +272,7 @@ fn suspicions(world: &World) -> usize {
     events.filter(|(_, event)| event.change == Change::Suspected).count()
 }
 
-/// 300 ms each way, and a period of 500.
+/// The latency rises to 300 ms each way, with a protocol period of 500 ms.
 #[test]
 fn a_mesh_whose_links_become_far_loses_nobody_and_soon_accuses_nobody() {
     let ms = Duration::from_millis;
@@ -315,9 +318,11 @@ fn every_load_is_known_to_all_and_young() {
     }
 }
 
-/// Every datagram is lost with one chance in five, and takes up to 20 ms; a lost segment of a stream
-/// comes 200 ms later. No death in ten minutes at the default period (1,200 rounds), nor in one
-/// minute at a fifth of it (600 rounds), where a stream that lost a segment is always too late.
+/// The network loses 20% of datagrams, and delays the rest by up to 20 ms. A lost stream segment is
+/// retransmitted after 200 ms.
+///
+/// The test runs for ten minutes at the default period (1,200 rounds), and for one minute at a
+/// fifth of that period (600 rounds). In the second case, a retransmission always arrives too late.
 #[test]
 fn twenty_percent_loss_kills_nobody() {
     for (config, time) in [(SwimConfig::default(), secs(600)), (fast(), secs(60))] {
@@ -366,7 +371,7 @@ fn same_name_new_address_is_admitted_at_once() {
         world.crash(2);
         world.move_host(2);
         world.start(2);
-        // The old address is asked once, for as long as a connection may take.
+        // The old address is contacted once, which can take up to the connection timeout.
         converge(&mut world, secs(4));
         assert_eq!(world.hosts()[2].end, None);
     });
@@ -415,7 +420,8 @@ fn a_node_that_left_is_gone_at_once_and_the_same_id_may_come_again() {
 fn a_healed_partition_becomes_one_mesh_again_without_help() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 9);
-        // The seed is gone for good: all that the sides have is their memory of the dead.
+        // The seed never returns, so the two sides can only reconnect through their records of dead
+        // members.
         world.crash(0);
         let (left, right) = ([1, 2, 3], [4, 5, 6, 7, 8]);
         world.partition(&left, &right);
@@ -462,7 +468,7 @@ fn a_zombie_is_not_revived_by_the_table_of_one_who_slept() {
             let known = world.hosts()[host].events.len();
             assert_eq!(world.hosts()[host].state_of(&id("n2")), Some(MemberState::Dead), "{known}");
         }
-        // It wakes believing that n2 lives, and exchanges its table with everybody.
+        // n5 resumes with n2 still listed as alive, and exchanges its table with all members.
         world.resume(5);
         let joined = |world: &World| -> usize {
             let others = world.hosts().iter().filter(|h| h.id != id("n5"));
@@ -504,7 +510,8 @@ fn a_newcomer_with_the_name_of_its_own_seed_is_refused() {
 fn of_two_live_processes_of_one_name_that_meet_the_older_stops() {
     for_seeds(8, |seed| {
         let mut world = settled(seed, 6);
-        // n5's twin comes up on the other side of a partition, where n5 was thought dead.
+        // A second node named n5 starts on the other side of a partition, where n5 is considered
+        // dead.
         world.partition(&[0, 1, 2], &[3, 4, 5]);
         world.run_for(secs(10));
         let twin = world.add("n5", &["10.0.0.1:7946"]);

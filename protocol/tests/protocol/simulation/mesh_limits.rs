@@ -1,4 +1,5 @@
-//! Checks that mesh-wide limits hold under faults, and measures how well reached limits are used.
+//! Checks that mesh-wide limits hold under faults, and measures the utilisation of saturated
+//! limits.
 
 use std::panic::catch_unwind;
 use std::time::Duration;
@@ -24,7 +25,7 @@ fn per_second(starts: u32) -> Limit {
     Limit::new().rate(starts, SECOND)
 }
 
-/// Three nodes with eight slots each and default settings.
+/// Returns a mesh of three nodes with eight slots each and default settings.
 fn mesh(seed: u64, target: LimitTarget, limit: Limit) -> World {
     let config = JobsConfig { deque: DequeConfig::default(), slots: 8, ..small() };
     let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), NODES);
@@ -37,7 +38,7 @@ fn order(length_ms: u64) -> Order {
     Order { play: Play { attempts: vec![(ms(length_ms), Act::Succeed)] }, ..Order::default() }
 }
 
-/// A job with the limit key `k`.
+/// Returns a job with the limit key `k`.
 fn keyed(length_ms: u64) -> Order {
     Order { terms: Terms { limit: Some("k".into()), ..Terms::default() }, ..order(length_ms) }
 }
@@ -48,7 +49,7 @@ fn flood(world: &mut World, jobs: usize, order: &Order) {
     }
 }
 
-/// The times at which the handlers of jobs like `order` were first polled, in ascending order.
+/// Returns the sorted start times of the jobs with the same options, tenant and type as `order`.
 fn begins(world: &World, order: &Order) -> Vec<Instant> {
     let is_like =
         |it: &Order| (&it.terms, &it.tenant, it.kind) == (&order.terms, &order.tenant, order.kind);
@@ -58,7 +59,7 @@ fn begins(world: &World, order: &Order) -> Vec<Instant> {
     begins
 }
 
-/// Runs the world for `time`, and returns how many jobs like `order` began per second.
+/// Runs the world for `time`, and returns how many jobs like `order` started per second.
 fn throughput(world: &mut World, order: &Order, time: Duration) -> f64 {
     let before = begins(world, order).len();
     world.run_for(time);
@@ -128,7 +129,8 @@ fn a_reached_limit_is_used_to_90_percent() {
     let rare = Order { kind: Kind::Rare, ..order(100) };
     let key = || LimitTarget::key("*");
     let owned = |order: &Order| Order { key: Some("document".into()), ..order.clone() };
-    // The last two numbers are the jobs per second at full use, and the length of unlimited jobs.
+    // The last two values are the jobs per second that the limit allows, and the duration in ms of
+    // competing jobs without a limit.
     let cases = [
         (key(), at_once(1), keyed(100), 10.0, None),
         (key(), at_once(2), keyed(100), 20.0, None),
@@ -153,7 +155,8 @@ fn a_reached_limit_is_used_to_90_percent() {
             let mut world = mesh(seed, target.clone(), limit);
             // Unlimited jobs first fill the deques, which then claim nothing for a while.
             let warm_up = if unlimited_ms.is_some() { 3 } else { 1 };
-            // Beside a backlog, starts come in bursts, which a short window would count or miss whole.
+            // With a competing backlog, jobs start in bursts. A short window would include or miss
+            // an entire burst.
             let window = if unlimited_ms.is_some() && limit.rate.is_some() { 20 } else { 4 };
             flood(&mut world, full as usize * (warm_up + window + 2), &limited);
             world.run_for(ms(50));

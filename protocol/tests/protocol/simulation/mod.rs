@@ -1,4 +1,4 @@
-//! Whole meshes in the simulator, on virtual time.
+//! Tests whole meshes in the simulator, on virtual time.
 
 mod actor_costs;
 mod actors;

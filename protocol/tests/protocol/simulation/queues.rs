@@ -35,7 +35,8 @@ fn capped() -> JobsConfig {
     JobsConfig { sharing, ..small() }
 }
 
-/// The longest time from a job's acceptance to its start, among the jobs of one of the two queues.
+/// Returns the longest time from acceptance to start among the jobs of the `mail` queue if
+/// `is_mail`, or else of the default queue.
 fn longest_wait(world: &World, is_mail: bool) -> Duration {
     let jobs = world.wanted().filter(|(_, it)| it.order.terms.queue.is_some() == is_mail);
     let waits = jobs.map(|(_, it)| it.begun.unwrap().saturating_since(it.accepted.unwrap()));
@@ -45,7 +46,7 @@ fn longest_wait(world: &World, is_mail: bool) -> Duration {
 #[test]
 fn queue_restrictions_and_caps_hold_under_chaos() {
     for_seeds(100, |seed| {
-        // Host 0 serves every queue, and is up in the end.
+        // Host 0 serves every queue, and is always running when the scenario ends.
         let restrict = |world: &mut World| {
             for (host, queue) in [(1, Some(mail())), (2, None)] {
                 world.crash(host);
@@ -107,7 +108,7 @@ fn the_backlog_of_a_capped_queue_does_not_delay_other_queues() {
         settle(&mut world);
         let [of_mail, of_others] = [true, false].map(|is_mail| longest_wait(&world, is_mail));
         assert!(of_others <= ms(100), "{of_others:?}");
-        // One after the other, and none waits for a poll.
+        // The `mail` jobs run back to back, without waiting for a poll.
         assert!((ms(9_700)..ms(10_800)).contains(&of_mail), "{of_mail:?}");
     });
 }

@@ -4,7 +4,8 @@
 use meshwork_protocol::sim::for_seeds;
 use meshwork_protocol::sim::scenario::all;
 
-/// Plays every scenario whose number leaves `part` when it is divided by 3: each part has a thread of its own.
+/// Runs every third scenario, starting at index `part`. Each part is a separate test, so that the
+/// parts run in parallel.
 fn play(part: usize) {
     for scenario in all().into_iter().skip(part).step_by(3) {
         let begun = std::time::Instant::now();

@@ -1,4 +1,5 @@
-//! Schedules under crashes, partitions and store faults. The invariant `TicksOnce` checks each swap.
+//! Tests schedules under crashes, partitions and store faults. The invariant `TicksOnce` checks
+//! each compare-and-swap of a schedule's record.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;
@@ -30,7 +31,7 @@ fn record(world: &mut World, definition: &Definition) -> Record {
     world.schedule_record(&definition.key()).expect("the schedule is stored")
 }
 
-/// Injects one fault into one of `hosts`, or ends one, and lets up to 3 s pass.
+/// Starts or stops a fault on one of `hosts`, and advances time by up to 3 s.
 fn disturb(world: &mut World, rng: &mut fastrand::Rng, hosts: std::ops::Range<usize>) {
     let host = rng.usize(hosts);
     let is_up = world.hosts()[host].machines.is_some();
@@ -171,7 +172,7 @@ fn operators_and_deployments_race_with_ticks() {
         let end = record(&mut world, &newest);
         assert_eq!((&end.definition, end.trigger), (&newest, None));
 
-        // Once no node declares the schedule, it is free to be removed, and stays so.
+        // Once no node declares the schedule, it can be removed and is not recreated.
         (0..NODES).for_each(|host| world.declare(host, Vec::new()));
         world.run_for(ms(6_000));
         assert_eq!(record(&mut world, &newest).declarer, None);

@@ -16,18 +16,18 @@ use super::jobs_common::{TERM, calm, ms, settle, small, swim};
 const VICTIM: HostIx = 0;
 const THIEF: HostIx = 1;
 
-/// What happens to one side.
+/// A fault that affects the victim or the thief.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// It dies, and does not come back.
+    /// The host crashes and never restarts.
     Dies(HostIx),
-    /// It dies, and its next generation starts after this time.
+    /// The host crashes, and restarts after the given time.
     Restarts(HostIx, Duration),
-    /// Its process stands still for this time.
+    /// The host's process is paused for the given time.
     StandsStill(HostIx, Duration),
-    /// It cannot be reached, and reaches nobody, for this time.
+    /// The two hosts are partitioned for the given time.
     IsCutOff(Duration),
-    /// It does not reach the store for this time.
+    /// The host cannot reach the store for the given time.
     LosesTheStore(HostIx, Duration),
 }
 
@@ -36,7 +36,8 @@ fn faults() -> Vec<Fault> {
     for side in [VICTIM, THIEF] {
         faults.extend([
             Fault::Dies(side),
-            // Before its peer has noticed, before its lease is reaped, after it.
+            // Restart before the peer notices the crash, before the lease is reaped, and after it
+            // is reaped.
             Fault::Restarts(side, Duration::ZERO),
             Fault::Restarts(side, ms(700)),
             Fault::Restarts(side, 3 * TERM),
@@ -75,14 +76,14 @@ fn strike(world: &mut World, fault: Fault) {
     }
 }
 
-/// A victim with more jobs than it can run, and a thief that has just taken `step`.
+/// Returns a world with an overloaded victim, in which a steal has just reached `step`.
 fn stopped_at(seed: u64, step: StealStep) -> World {
     let mut world = World::mesh_with_jobs(seed, swim(), small(), Faults::none(), 2);
     world.allow_false_deaths();
     world.run_for(Duration::from_secs(2));
     let limit = Duration::from_secs(20);
     let mut reach = |step| {
-        // A thief whose poll comes in between has what it wants from the store.
+        // Retry, because the thief may get its jobs by polling the store instead of stealing.
         let by = (0..10).find_map(|_| {
             for _ in 0..12 {
                 world.submit(VICTIM, Order::default());
@@ -92,7 +93,7 @@ fn stopped_at(seed: u64, step: StealStep) -> World {
         assert!(by.is_some(), "seed {seed}: {step:?} did not come to pass");
     };
     match step {
-        // They follow from a loss.
+        // These steps only occur after a message is lost.
         StealStep::RetakeSent | StealStep::RetakeApplied => {
             reach(StealStep::OfferSent);
             world.partition(&[VICTIM], &[THIEF]);
@@ -110,7 +111,7 @@ fn stopped_at(seed: u64, step: StealStep) -> World {
     world
 }
 
-/// Each job has succeeded, and its client was told so once.
+/// Asserts that each job has succeeded, and that its client was notified exactly once.
 fn assert_all_done(world: &World, seed: u64, step: StealStep, fault: Fault) {
     for (job, wanted) in world.wanted() {
         let succeeded = matches!(wanted.outcome, Some(Recorded::Succeeded(_)));
@@ -140,7 +141,7 @@ macro_rules! each_step {
             }
         )*
 
-        /// A step that is not in the list does not compile.
+        /// Fails to compile if a step is missing from the list.
         #[test]
         fn every_step_has_its_test() {
             let all = [$(StealStep::$step),*];

@@ -43,7 +43,7 @@ fn flood(world: &mut World, host: HostIx, tenant: &str, length_ms: u64, jobs: u6
     }
 }
 
-/// Runs the world until the job begins, and returns how long that took.
+/// Runs the world until the job starts, and returns how long that took.
 fn wait_for(world: &mut World, job: JobId) -> Duration {
     let from = world.now();
     loop {
@@ -55,7 +55,7 @@ fn wait_for(world: &mut World, job: JobId) -> Duration {
     }
 }
 
-/// The start and length of each of the tenant's jobs that has begun.
+/// Returns the start time and duration of each of the tenant's started jobs.
 fn runs(world: &World, tenant: &str) -> Vec<(Instant, Duration)> {
     let jobs = world.wanted().filter(|(_, job)| job.order.tenant.as_str() == tenant);
     jobs.filter_map(|(_, job)| Some((job.begun?, job.order.play.attempts[0].0))).collect()
@@ -80,7 +80,7 @@ fn a_small_tenant_starts_within_a_poll_interval_of_a_free_slot() {
                  {small_at}: waited {waited:?}, {passed} passed"
             );
             println!("{case}");
-            // Slots are freed after 3 s in the case of long jobs, and all the time otherwise.
+            // Long jobs free their slots only after 3 s, while short jobs free them continually.
             assert!(waited <= ms(if length_ms == 3_000 { 1_800 } else { 1_600 }), "{case}");
             assert!(runs(&world, "big").len() < jobs as usize, "the flood has ended: {case}");
         }
@@ -99,7 +99,7 @@ fn a_single_tenant_causes_no_claim_while_the_deque_has_enough_jobs() {
     assert!(claims.is_empty(), "{claims:?}");
 }
 
-/// The share of one node's slot time that the tenant used between two times.
+/// Returns the fraction of one node's slot time that the tenant used between `from` and `to`.
 fn used(world: &World, tenant: &str, from: Instant, to: Instant) -> f64 {
     let inside = |(at, length): (Instant, _)| (at + length).min(to).saturating_since(at.max(from));
     let time: Duration = runs(world, tenant).into_iter().map(inside).sum();
@@ -112,7 +112,8 @@ fn with_options(named: impl IntoIterator<Item = (&'static str, TenantOptions)>) 
     Sharing { tenants, ..Sharing::default() }
 }
 
-/// Gives each tenant, as (name, weight, job length in ms), a backlog that outlasts `window_ms`.
+/// Gives each tenant a backlog that outlasts `window_ms`, and asserts that they share slot time by
+/// weight. A tenant is `(name, weight, job duration in ms)`.
 fn assert_shared(host: HostIx, window_ms: u64, tenants: &[(&'static str, u32, u64)]) {
     let options = tenants.iter().map(|&(name, it, _)| (name, TenantOptions::new().weight(it)));
     let mut world = mesh(1, with_options(options));
@@ -148,7 +149,8 @@ fn slot_time_is_shared_by_weight() {
     assert_shared(NODE, 24_000, &[("a", 1, 900), ("b", 2, 400), ("c", 1, 100), ("d", 4, 300)]);
 }
 
-/// Submits a job of 10 ms half a second after each previous one has begun, and returns their waits.
+/// Submits 10 ms jobs, each half a second after the previous one started. Returns how long each job
+/// waited.
 fn waits_of_small_jobs(world: &mut World, host: HostIx, jobs: usize) -> Vec<Duration> {
     let wait = |_| {
         world.run_for(ms(500));
@@ -219,7 +221,8 @@ fn among_many_tenants_with_long_jobs_a_new_one_starts_within_two_rounds() {
 
 #[test]
 fn a_stream_of_new_tenants_delays_another_by_at_most_one_more_round() {
-    // 130 jobs of 80 ms are a backlog of 1.3 s, which one new job every 10 ms keeps up.
+    // The first 130 jobs of 80 ms create a backlog of 1.3 s. One new job every 10 ms then keeps it
+    // constant.
     for name in ["b", "order-000000200x", "z"] {
         let mut world = mesh(1, Sharing::default());
         let mut submitted = world.now();

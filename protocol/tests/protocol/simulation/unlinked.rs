@@ -11,7 +11,8 @@ use meshwork_protocol::sim::{Faults, Firewall, Order, World, for_seeds};
 
 use super::jobs_common::{ms, settle, small, swim, unlink};
 
-/// Three nodes with two slots each. The second one has fewer handlers, so there are two groups.
+/// Returns a mesh of three nodes with two slots each. The second node has fewer handlers, so the
+/// nodes form two groups.
 fn mesh(seed: u64, is_linked: bool) -> World {
     let config = JobsConfig { deque: DequeConfig::default(), ..small() };
     let mut world = World::mesh_with_jobs(seed, swim(), config, Faults::none(), 3);

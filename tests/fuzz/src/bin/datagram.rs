@@ -1,4 +1,4 @@
-//! Any bytes as a datagram.
+//! Fuzzes datagram decoding.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

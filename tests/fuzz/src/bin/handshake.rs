@@ -1,4 +1,4 @@
-//! Any bytes as the handshake of a stream.
+//! Fuzzes the stream handshake.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

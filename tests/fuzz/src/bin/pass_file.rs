@@ -1,7 +1,8 @@
-//! A pass directory that dead processes left in mid-work, damaged by the input: it is refused or can be
-//! used, without a panic or a hang. What becomes of a damaged pass is not checked.
+//! Fuzzes the recovery of a corrupt pass directory, whose processes died with passes in flight. The
+//! directory must be either rejected or usable, without a panic or a hang. The outcomes of corrupt
+//! passes are not checked.
 //!
-//! The input is a byte of choices, then records of [`RECORD_BYTES`]: see [`damage`].
+//! The input is one byte of options, followed by records of [`RECORD_BYTES`] each. See [`damage`].
 #![no_main]
 
 use std::fs::{self, File};
@@ -32,10 +33,10 @@ const GEOMETRY: Geometry =
 const CLOSURE: ClosureId = ClosureId(9);
 const RECORD_BYTES: usize = 10;
 
-/// The files of a directory in which passes wait, run and are done.
+/// The files of a directory with queued, running and finished passes.
 struct Files {
     layout: Layout,
-    /// Without the buffers.
+    /// The contents of the memory-mapped file, excluding the payload buffers.
     map: Vec<u8>,
     lock: Vec<u8>,
 }
@@ -76,8 +77,10 @@ fn directory() -> TempDir {
     tempfile::Builder::new().permissions(private).tempdir().expect("a temporary directory")
 }
 
-/// Writes the files. A record has a section (the low half of its first byte), a way to change a word (the
-/// high half), the word's index in the section, and a value of eight bytes.
+/// Writes a corrupt copy of the files.
+///
+/// Each record changes one word. Its first byte selects a section (low nibble) and an operation
+/// (high nibble). The word's index in the section and an eight-byte value follow.
 fn damage(directory: &Path, records: &[u8]) {
     let at = &INTACT.layout;
     let (mut map, mut lock, mut length) = (INTACT.map.clone(), INTACT.lock.clone(), at.file_bytes);
@@ -129,7 +132,7 @@ fn damage(directory: &Path, records: &[u8]) {
     }
 }
 
-/// What a watchdog does.
+/// Runs the recovery actions of a watchdog.
 fn reclaim(host: &Arc<PassHost>) {
     let reclaimer = Reclaimer::new(host, ReclaimerOptions::default());
     let (client, left_by) = (ClientIndex(0), Instant::from_micros(u64::MAX));
@@ -157,7 +160,7 @@ fn join(host: &Arc<PassHost>, name: &str) -> Option<PassClient> {
     PassClient::join(host, ClientOptions { name: name.into(), ..ClientOptions::default() }).ok()
 }
 
-/// Passes of each kind: in the slot and in a buffer; plain, timed and of low priority.
+/// Submits plain, timed and low-priority passes, with both inline and buffered arguments.
 fn submit(client: &PassClient) {
     for bytes in [1, 100] {
         let pass = || Pass::new(CLOSURE, vec![7; bytes]);
@@ -169,7 +172,7 @@ fn submit(client: &PassClient) {
     }
 }
 
-/// Runs a pass, if one waits.
+/// Runs one queued pass, and returns whether there was one.
 fn echo(seat: &mut WorkerSeat) -> bool {
     seat.claim(|_| true).map(reply).is_some() || seat.scan(|_| true).map(reply).is_some()
 }

@@ -1,4 +1,5 @@
-//! Any bytes as a node's file of settings: refused, or printed as a file that reads back as the same.
+//! Fuzzes the settings file. Any input must be either rejected, or printed as TOML that parses to
+//! the same settings.
 #![no_main]
 
 use std::io::Write;

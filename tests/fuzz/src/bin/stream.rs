@@ -1,4 +1,4 @@
-//! Any bytes as the frames of a stream.
+//! Fuzzes the decoding of stream frames.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -23,7 +23,8 @@ use meshwork_test_support::wait::until;
 
 use super::client::Client;
 
-/// A step outlasts a turn of an executor, so each turn holds one step however slow the machine is.
+/// The duration of a step. It exceeds the executor's time slice, so each time slice runs exactly
+/// one step on any machine.
 const STEP: Duration = Duration::from_micros(200);
 
 /// The limits of a server that is started with [`Server::limited`].
@@ -46,7 +47,7 @@ pub(super) const WITH_TENANTS: [Setup; 2] = [Setup::Middleware, Setup::Fair];
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The steps of `loud` since the worker was last released.
+    /// The number of steps that `loud` has taken since the worker was last released.
     steps: AtomicUsize,
     is_held: AtomicBool,
     /// A second handle to the server's end of each connection, if they are being recorded.
@@ -150,7 +151,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.state.is_held.store(false, SeqCst);
-        // The call sends the command; the future would only wait.
+        // Calling `stop` sends the command, so its future need not be awaited.
         drop(self.handle.stop(false));
         self.thread.take().map(JoinHandle::join);
     }
@@ -160,7 +161,7 @@ fn tenant(request: &HttpRequest) -> String {
     request.headers().get("x-tenant").unwrap().to_str().unwrap().to_owned()
 }
 
-/// Returns `len` bytes in which a lost, repeated or swapped piece shows.
+/// Returns a pattern of `len` bytes that reveals lost, duplicated or reordered data.
 pub(super) fn pattern(len: usize) -> Vec<u8> {
     (0..len).map(|n| (n % 251) as u8).collect()
 }
@@ -210,8 +211,9 @@ async fn endless(request: HttpRequest, state: Data<State>) -> HttpResponse {
     streaming(stream::repeat(Bytes::from("x")).inspect(move |_| _ = state.step(&tenant)))
 }
 
-/// Upgrades the connection. Each message is a step, and its answer is two bytes: the earlier steps
-/// of `loud` and the number of unread sockets. The server does not parse frames, so there are none.
+/// Upgrades the connection, and takes one step per message. Each reply has two bytes: the number of
+/// earlier steps of `loud`, and the number of sockets with unread input. Messages are not framed,
+/// because the server does not parse WebSocket frames.
 async fn socket(request: HttpRequest, state: Data<State>, messages: Payload) -> HttpResponse {
     let tenant = tenant(&request);
     let answers = messages.map(move |message| {

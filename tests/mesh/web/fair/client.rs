@@ -43,7 +43,7 @@ impl Client {
         rest
     }
 
-    /// Closes the connection with a reset. A server takes a normal close for a half-close.
+    /// Resets the connection, because the server would treat a normal close as a half-close.
     pub(super) fn reset(self) {
         rustix::net::sockopt::set_socket_linger(self.0.get_ref(), Some(Duration::ZERO)).unwrap();
     }

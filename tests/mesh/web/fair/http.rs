@@ -78,7 +78,8 @@ fn failure_ends_only_its_own_response_and_never_looks_complete() {
     for setup in WITH_TENANTS {
         let server = Server::limited(setup);
         let mut other = server.connect();
-        // More failures than the limit, which shows that each one frees its place.
+        // Cause more failures than the limit allows, to show that a failed request no longer counts
+        // towards it.
         for path in ["/panic-in-body", "/error-in-body", "/panic"].repeat(3) {
             let mut client = server.connect();
             client.send("a", path);

@@ -1,4 +1,4 @@
-//! Tenant isolation in actix-web, tested against real servers with one worker.
+//! Tests tenant isolation in actix-web, against real servers with one worker.
 
 mod app;
 mod client;

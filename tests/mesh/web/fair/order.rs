@@ -3,9 +3,10 @@
 use super::app::{Server, Setup, WITH_TENANTS};
 use super::client::Client;
 
-/// The connections of the flooding tenant.
+/// The number of connections that the flooding tenant opens.
 const FLOOD: usize = 64;
-/// The most steps that may precede the quiet tenant's: the turns in which its input is read.
+/// The maximum number of steps before the quiet tenant's step. It allows for the time slices needed
+/// to read that tenant's input.
 const FEW: usize = 8;
 
 /// Returns a connection that has served one request of `tenant`.
@@ -15,7 +16,8 @@ fn used_by(server: &Server, tenant: &str) -> Client {
     client
 }
 
-/// Returns how many steps of `loud` precede a request that follows one on each of `flood`.
+/// Sends a request on each `flood` connection and then one on `quiet`. Returns how many steps of
+/// `loud` ran before the quiet request.
 fn steps_ahead(server: &Server, flood: &mut [Client], quiet: &mut Client) -> usize {
     server.hold(|| {
         flood.iter_mut().for_each(|client| client.send("loud", "/step"));
