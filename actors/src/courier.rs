@@ -1,4 +1,4 @@
-//! `Courier` carries the traffic of applications between nodes.
+//! `Courier` carries application traffic between nodes.
 //!
 //! It owns a queue and an outgoing stream for each peer that is in use. It receives [`Dispatch`] from
 //! the services, and [`Attach`] from the steal port's listener for each incoming stream. It sends
@@ -35,7 +35,7 @@ use crate::transport::channel::Endpoint;
 use crate::transport::links::{Connector, LinkError};
 use crate::transport::messages::{Dispatch, Unsent, UnsentCause};
 
-/// What the courier is built with.
+/// The dependencies of a [`Courier`].
 pub struct Setup {
     /// This node's identity, keys and counters.
     pub endpoint: Endpoint,
@@ -49,12 +49,13 @@ pub struct Setup {
     pub links: Option<Recipient<LinkObserved>>,
 }
 
-/// The actor.
+/// The actor that carries application traffic between nodes.
 pub struct Courier {
     setup: Setup,
     services: Arc<Services>,
     outgoing: HashMap<NodeId, Link>,
-    /// Reports losses to the peer of each incoming stream. Dropping a sender closes its stream.
+    /// One channel per incoming stream, for reporting lost payloads to its peer. Dropping a sender
+    /// closes the stream.
     incoming: HashMap<NodeId, mpsc::Sender<()>>,
     backoffs: Backoffs,
 }
@@ -121,7 +122,7 @@ impl Courier {
         queue
     }
 
-    /// Removes a failed link, and reports the fate of its payloads.
+    /// Removes a failed link, and reports its payloads as unsent or lost.
     fn abandon(&mut self, peer: &NodeId) {
         let Some(Link { queue, .. }) = self.outgoing.remove(peer) else { return };
         for (service, payloads) in queue.take_outbox().into_unsent() {
@@ -139,7 +140,8 @@ impl Courier {
     /// Reports a loss to the peer, which may be waiting for replies.
     fn notify_peer(&self, peer: &NodeId) {
         if let Some(losses) = self.incoming.get(peer) {
-            // A pending report covers this loss too, and so does the end of the stream.
+            // A failure is harmless: either a loss report is already pending, or the stream has
+            // ended, which also reports a loss.
             let _ = losses.try_send(());
         }
     }
@@ -168,7 +170,8 @@ impl Handler<Dispatch> for Courier {
         if !is_returned {
             self.services.report_unsent_as_loss(&to);
         }
-        // While the stream works, a service that has its payloads back can notify the peer itself.
+        // If the stream still works and the service got its payloads back, the service can notify
+        // the peer itself.
         if !is_returned || cause == UnsentCause::Unreachable {
             self.notify_peer(&to);
         }

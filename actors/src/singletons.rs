@@ -36,7 +36,7 @@ use crate::singletons::messages::{AwaitSingletons, CallSingleton, Caller, Incomi
 use crate::store::messages::{AskStore, Call};
 use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent, UnsentCause};
 
-/// What the router is built with.
+/// The dependencies of a [`SingletonRouter`].
 pub struct Setup {
     /// This node.
     pub identity: Arc<Identity>,
@@ -56,11 +56,11 @@ impl Setup {
     }
 }
 
-/// The actor.
+/// The actor that runs this node's singletons and routes calls to singletons.
 pub struct SingletonRouter {
     driver: Driver<Calls<Caller>>,
     setup: Setup,
-    /// The queue of each host, by name. Dropping it ends the host.
+    /// The request queue of each singleton's host, by name. Dropping a sender stops that host.
     hosts: HashMap<String, mpsc::Sender<Incoming>>,
 }
 

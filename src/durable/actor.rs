@@ -58,7 +58,8 @@ pub trait DurableActor: Default + Serialize + DeserializeOwned + 'static {
     /// that older nodes must not overwrite. They leave a newer state to other nodes.
     const FORMAT: u32 = 0;
 
-    /// Converts a state of a lower format number, which is stored with the next message that changes it.
+    /// Converts a state from a lower format number. The result is stored with the next message that
+    /// changes it.
     ///
     /// # Errors
     /// The default returns an error. A state is never reset: its messages wait until a node can read it.
@@ -137,7 +138,8 @@ pub trait Handles<M: Job>: DurableActor {
     ) -> impl Future<Output = Result<M::Output, JobError>>;
 }
 
-/// What a [durable actor](DurableActor) can do besides changing its state.
+/// The context through which a [durable actor](DurableActor) sends jobs and signals, and sets
+/// timers.
 pub struct DurableContext<A> {
     job: JobContext,
     pub(super) timers: Timers,
@@ -201,7 +203,8 @@ impl<A: DurableActor> DurableContext<A> {
     ///
     /// # Errors
     /// Returns a permanent error if the job is invalid, or has a unique key, a debounce key or
-    /// prerequisites. So it does beyond 4,096 jobs per message, where each KiB of arguments counts as one.
+    /// prerequisites. Also fails beyond 4,096 jobs per message, where each KiB of arguments counts
+    /// as one job.
     ///
     /// # Examples
     ///
@@ -241,7 +244,8 @@ impl<A: DurableActor> DurableContext<A> {
     /// too many unread signals, the message fails and is retried.
     ///
     /// # Errors
-    /// Returns a permanent error if the signal is invalid, or the message has sent too much.
+    /// Returns a permanent error if the signal is invalid, or exceeds the limit on jobs and signals
+    /// per message.
     pub fn signal(&mut self, signal: SendSignal) -> Result<(), JobError> {
         let refuse =
             |problem: &str| JobError::permanent(format!("cannot send the signal: {problem}"));
@@ -256,8 +260,8 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends `message` to this actor once, after `delay`. This replaces an earlier timer with the same `name`.
     ///
-    /// The timer never fires early. Its message comes after those that were stored before its time, and
-    /// before later ones, even if no node was running then.
+    /// The timer never fires early. Its message is handled after the messages stored before its due
+    /// time and before later ones, even if no node was running at that time.
     ///
     /// # Errors
     /// Returns a permanent error if the name exceeds 128 bytes or the actor would have over 64 timers.
@@ -298,9 +302,10 @@ impl<A: DurableActor> DurableContext<A> {
 
     /// Sends `message` to this actor every `period`, until the timer `name` is cleared or replaced.
     ///
-    /// The timer goes on even if one of its messages fails, unlike one that its own message sets again.
-    /// After a delay it fires once, and skips the other ticks that it has missed. If a message becomes a
-    /// dead letter because its node crashes, the timer backs off, from 30 s up to a day.
+    /// The timer continues even if one of its messages fails, unlike a one-shot timer that its
+    /// handler sets again. If it is late, it fires once and skips the other missed ticks. If a
+    /// message becomes a dead letter because its node crashes, the timer backs off, from 30 s up to
+    /// a day.
     ///
     /// # Errors
     /// Returns a permanent error if `period` is zero, and otherwise as [`set_timer`](Self::set_timer) does.
@@ -382,7 +387,7 @@ impl<A> fmt::Debug for DurableContext<A> {
     }
 }
 
-/// Rounds up, so that no timer is early.
+/// Converts to milliseconds, rounding up so that no timer fires early.
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

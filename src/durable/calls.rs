@@ -29,13 +29,15 @@ pub enum CallError {
     /// The outcome of the job is unknown.
     #[error(transparent)]
     Outcome(#[from] OutcomeError),
-    /// The job has finished without success. A message has then left its actor unchanged.
+    /// The job has finished without success. If it was a message, its actor is unchanged.
     #[error(transparent)]
     Failed(#[from] JobFailed),
-    /// The calling job and others hold all places of this mesh-wide limit, and each awaits a message that
-    /// needs one. A message with an explicit id or a unique key stays queued and will run, because another
-    /// producer may rely on it. Any other is withdrawn and has left its actor unchanged, so it can be sent again.
-    /// Its clones are the same message, and are withdrawn with it.
+    /// The call would deadlock: all permits of this mesh-wide limit are held by jobs, including the
+    /// caller, that await messages which also need a permit.
+    ///
+    /// A message with an explicit id or a unique key stays queued and will run, because another
+    /// producer may rely on it. Any other message is withdrawn without changing its actor, so it
+    /// can be sent again. Its clones are the same message, and are withdrawn with it.
     #[error(
         "the call gave up to end a deadlock: all places under the concurrency limit of {0} are \
          held by jobs whose calls to actors need a place too; limit those jobs by a limit key or by \
@@ -49,7 +51,7 @@ pub enum CallError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {
-    /// The state is not one of this type and format. The value is the reason.
+    /// The state does not match this type and format. The value is the reason.
     #[error("the actor's state cannot be decoded: {0}")]
     NotDecoded(String),
     /// The store failed.
@@ -91,7 +93,7 @@ pub(crate) fn to_json(state: &(impl Serialize + ?Sized)) -> Result<Box<RawValue>
     to_raw_value(state).map_err(|error| ActorError::NotJson(error.to_string()))
 }
 
-/// Encodes a state, and checks that a node will read the same one.
+/// Encodes a state, and checks that it survives a round trip through JSON.
 pub(crate) fn encode<A: DurableActor>(state: &A) -> Result<Box<RawValue>, ActorError> {
     let json = to_json(state)?;
     let checked =

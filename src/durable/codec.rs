@@ -1,4 +1,4 @@
-//! Decodes and encodes the state of an actor's type, and contains the panics of its code.
+//! Decodes and encodes an actor's state, and catches panics in the user's code.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -10,7 +10,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::actor::DurableActor;
 
-/// A state that caches can drop without a panic.
+/// Wraps a state so that a panic in its destructor is caught when a cache drops it.
 struct Held<A>(Option<A>);
 
 impl<A> Drop for Held<A> {

@@ -16,7 +16,7 @@ use meshwork_protocol::store::mesh_limits::{LimitTarget, ListLimits};
 use meshwork_protocol::store::turns::{CommitTurn, Committed, ReadTurn};
 use meshwork_protocol::store::{Lookup, ReadJob, StoreResult};
 
-/// A call whose caller waits. Dropping it removes the call from the store's records.
+/// Watches a pending call for a deadlock. Dropping this removes the call from the store's records.
 pub(crate) struct DeadlockWatch {
     store: StoreHandle,
     caller: Arc<JobSpec>,
@@ -37,12 +37,14 @@ impl DeadlockWatch {
         }
     }
 
-    /// Returns the time until the next check. The jitter keeps callers from writing their record together.
+    /// Returns the delay before the next check. Jitter keeps callers from writing the shared record
+    /// at the same time.
     pub(crate) fn pause(&self) -> Duration {
         self.pause.mul_f64(0.5 + fastrand::f64())
     }
 
-    /// Returns the limit under which the call is deadlocked. If the store fails, the next check finds it.
+    /// Returns the limit on which the call is deadlocked, if any. Store errors are ignored, because
+    /// the check is repeated.
     pub(crate) async fn check(&mut self) -> Option<LimitTarget> {
         let limits = self.store.call(ListLimits { waiting_max: Some(1) }).await.ok()?;
         self.pause = next_pause(&limits, &self.caller, self.pause);
@@ -75,7 +77,8 @@ impl DeadlockWatch {
             }
             store.call(Delete { jobs: vec![job] }).await.ok()?.pop()
         };
-        // The task outlives a dropped call, whose repeat would otherwise find a cancelled message.
+        // Spawn the task so that it completes even if the call is dropped. Otherwise a repeated
+        // call would find a cancelled message.
         let task = task.boxed().shared();
         if let Some(arbiter) = Arbiter::try_current() {
             arbiter.spawn(task.clone().map(drop));
@@ -98,7 +101,8 @@ impl Drop for DeadlockWatch {
     }
 }
 
-/// Adds or removes a call. Returns the calls that still wait, and `false` if another write came first.
+/// Adds a call to a limit's record, or removes it. Returns the calls that still wait, and `false`
+/// if the write hit a conflict.
 async fn record(
     store: &StoreHandle,
     name: &LimitTarget,

@@ -20,7 +20,7 @@ pub(crate) enum Event {
     /// The row has changed. If it has an outcome, this is the last event.
     Row(JobRow),
     Entry(Entry),
-    /// The store no longer has this many entries.
+    /// This many entries were skipped, because the store no longer has them.
     Missed(u64),
 }
 
@@ -30,7 +30,7 @@ pub(crate) type Events = BoxStream<'static, Result<Event, OutcomeError>>;
 pub(crate) fn events(poller: Poller, live: Option<Live>, job: JobId, from: Option<u64>) -> Events {
     let start = async move {
         outside_actors()?;
-        // Without a subscription, the polls find everything.
+        // If subscribing fails, polling still finds every change.
         let news = live.and_then(|live| live.subscribe(Subject::output(job)).ok());
         let polls = poller.watch(job).await.map_err(|_| OutcomeError::Stopped)?;
         let seen = Seen { from, ..Seen::default() };
@@ -63,15 +63,15 @@ struct Tail {
 
 #[derive(Default)]
 struct Seen {
-    /// At most one page.
+    /// The events to yield next, at most one page of them.
     ready: VecDeque<Event>,
     /// The offset of the next entry, if the output is wanted.
     from: Option<u64>,
     /// The offset up to which the store has to be read.
     end: u64,
-    /// While announcements bring the entries: the end that the previous poll has found.
+    /// The end offset from the previous poll. Set only while entries arrive by announcement.
     awaited_end: Option<u64>,
-    /// The row that follows the entries up to `end`.
+    /// The job row to yield once the entries up to `end` have been yielded.
     row: Option<JobRow>,
     shown: Option<JobRow>,
     reported: Option<(Progress, Instant)>,
@@ -125,7 +125,8 @@ impl Tail {
                 if row.recorded.is_some() {
                     (self.polls, self.news) = (None, None);
                 }
-                // Without the end, the outcome could hide items that were deleted unread.
+                // The job was deleted during the poll. Yielding its outcome could hide that unread
+                // items are gone.
                 if polled.end.is_none() && self.seen.from.is_some() {
                     return Err(OutcomeError::NoSuchJob(self.job));
                 }
@@ -152,7 +153,7 @@ impl Tail {
 
 impl Seen {
     fn polled(&mut self, row: JobRow, end: u64) {
-        // An announcement that the poll has overtaken gets until the next poll to arrive.
+        // If the poll has overtaken an announcement, wait for the announcement until the next poll.
         let due = match &mut self.awaited_end {
             Some(awaited) if row.recorded.is_none() => std::mem::replace(awaited, end),
             _ => end,

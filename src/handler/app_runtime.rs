@@ -92,8 +92,8 @@ impl AppRuntime {
         }
     }
 
-    /// Polls `future` on the caller's thread, but gives this runtime the sockets, timers and
-    /// `tokio::spawn` tasks that it creates.
+    /// Polls `future` on the caller's thread, but attaches the sockets, timers and `tokio::spawn`
+    /// tasks that it creates to this runtime.
     ///
     /// A connection works only while the runtime that opened it runs. Each worker of actix-web has a
     /// runtime that ends with the server, and [`Mesh::serve`](crate::Mesh::serve) cannot always finish the
@@ -127,11 +127,12 @@ impl From<Handle> for AppRuntime {
     }
 }
 
-/// Polls `work` after each poll of the caller, and with the caller's waker, so that every wake-up passes
-/// the node's check of its lease. Returns `None` if the caller is gone.
+/// Polls `work` with the caller's waker, once after each poll of the caller. Every wake-up
+/// therefore goes through the node's lease check. Returns `None` if the caller is gone.
 async fn follow<F: Future>(mut polls: watch::Receiver<Waker>, work: F) -> Option<F::Output> {
     let mut work = pin!(work);
-    // `changed` still reports the last poll of a caller that is gone.
+    // `changed` reports the last poll even after the caller is gone, so `has_changed` checks that
+    // the channel is still open.
     while polls.changed().await.is_ok() && polls.has_changed().is_ok() {
         let waker = polls.borrow_and_update().clone();
         if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&waker)) {

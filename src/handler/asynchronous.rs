@@ -126,7 +126,7 @@ impl<J: Job, Args: 'static, H: JobHandler<J, Args>> Runner for TypedRunner<J, Ar
     fn timeout(&self, job: &JobSpec) -> Option<Duration> {
         #[cfg(feature = "postgres")]
         if self.is_transacted {
-            // It begins with the transaction.
+            // `transaction::run` starts the timeout once the transaction has begun.
             return None;
         }
         self.options.limit(job)

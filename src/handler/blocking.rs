@@ -54,7 +54,7 @@ where
     }
 }
 
-/// The threads of a node for such handlers, and what each tenant gets of them.
+/// A node's thread pool for blocking handlers, and the tenants' weights in it.
 #[derive(Clone)]
 pub(crate) struct Threads {
     pub(crate) pool: BlockingPool,
@@ -74,8 +74,8 @@ impl<J: Job, Args, H: BlockingHandler<J, Args>> BlockingRunner<J, Args, H> {
     }
 }
 
-/// Waits for the end of a function that says by `begun` that a thread runs it. Its time begins then, not with the wait
-/// for a thread. Of one that is never begun, `run` says why.
+/// Awaits a blocking handler. `begun` fires when a thread starts the handler, and only then does
+/// the timeout start. If the handler never starts, `run` returns the reason.
 async fn run_in_thread(
     begun: oneshot::Receiver<()>,
     at_most_once: bool,
@@ -137,7 +137,7 @@ mod tests {
     async fn a_function_that_gets_no_thread_has_cost_its_job_no_attempt() {
         let end = |at_most_once| {
             let (begins, begun) = oneshot::channel();
-            // As the pool does with what waits, where it can start no thread.
+            // The pool drops queued functions like this if it cannot start a thread.
             drop(begins);
             run_in_thread(begun, at_most_once, None, ready(Err("no thread".into())))
         };

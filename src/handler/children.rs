@@ -52,7 +52,7 @@ impl JobContext {
         enqueuer.enqueue_batch_of_handler(batch).await
     }
 
-    /// Makes `job` the child of the current job that is called `name`. This enqueues nothing: pass
+    /// Makes `job` a child of the current job, under the given `name`. This enqueues nothing: pass
     /// the result to [`enqueue`](Self::enqueue), or add it to a [batch](Self::enqueue_batch).
     ///
     /// The child's id is [derived](crate::JobId::child) from the current job's id and `name`. Every
@@ -89,8 +89,9 @@ impl JobContext {
 
     /// Enqueues a follow-up job that inherits the tenant and is not duplicated by a retry.
     ///
-    /// Its id is [derived](Self::child) from `name`. It is not cancelled with the current job. For a
-    /// job that is, and whose outcome you can await, use [`start_child`](Self::start_child).
+    /// The new job's id is [derived](Self::child) from `name`. It is not cancelled with the current
+    /// job. To cancel a job with its parent, or to await its outcome, use
+    /// [`start_child`](Self::start_child).
     ///
     /// # Errors
     /// Returns an [`EnqueueError`] as [`enqueue`](Self::enqueue) does.
@@ -114,7 +115,8 @@ impl JobContext {
         self.enqueue_detached(name, job).await
     }
 
-    /// Refuses a flow's successor if the flow itself holds its unique key, because it would vanish.
+    /// Rejects a follow-up job that has the flow's own unique key, because it would be dropped as a
+    /// duplicate.
     pub(super) fn check_successors<'a>(
         &self,
         jobs: impl IntoIterator<Item = &'a UntypedEnqueue>,
@@ -158,7 +160,8 @@ impl JobContext {
                 "such a job cannot have a unique key, a debounce key or prerequisites".into()
             );
         }
-        // Every store can hold what the JSON form accepts.
+        // Validate by a round trip through the JSON form, because every store can hold the jobs
+        // that it accepts.
         let json = write_spec(&spec).map_err(|error| error.to_string())?;
         read_jobs(json.as_bytes()).map_err(|error| error.to_string())?;
         Ok(NewJob { spec: spec.into(), affinity, claim: false, start: false })

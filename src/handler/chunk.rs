@@ -1,7 +1,8 @@
 //! Batch handlers, which receive several jobs in one call.
 //!
-//! Each job of a chunk is an ordinary attempt on the same thread, inside its own middleware. The attempts
-//! meet here. Each of them polls the shared call, which therefore lasts until all of them are dropped.
+//! Each job of a chunk is an ordinary attempt on the same thread, inside its own middleware. This
+//! module collects those attempts into one handler call. Each attempt polls the shared call, which
+//! therefore lasts until all of them are dropped.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -23,8 +24,9 @@ use super::options::JobOptions;
 use super::signature::{Arguments, Function};
 use super::{DataType, JobContext, JobError, arguments, checked_end_of};
 
-/// How long a call waits for an attempt that middleware delays or refuses. A late one gets the next call.
-/// The wait restarts with each arrival, so that a busy CPU does not split a large chunk.
+/// How long a chunk waits for an attempt that middleware delays or rejects. A late attempt joins
+/// the next handler call. The wait restarts with each arrival, so that a busy CPU does not split a
+/// large chunk.
 const MEETING_WAIT: Duration = Duration::from_millis(50);
 
 /// The jobs of one call of a batch handler, each with its context. They have the same tenant.
@@ -32,7 +34,7 @@ const MEETING_WAIT: Duration = Duration::from_millis(50);
 /// [`MeshBuilder::job_chunked`](crate::MeshBuilder::job_chunked) registers such a handler.
 pub type Chunk<J> = Vec<(J, JobContext)>;
 
-/// What a batch handler returns: one result per job in their order, or an error for all of them.
+/// The return type of a batch handler: one result per job, in order, or one error for all jobs.
 pub type ChunkResult<J> = Result<Vec<Result<<J as Job>::Output, JobError>>, JobError>;
 
 /// An async function that takes a [`Chunk`] and up to five more arguments, and returns a [`ChunkResult`].
@@ -74,12 +76,13 @@ struct Member<J> {
 
 type Call = LocalBoxFuture<'static, ()>;
 
-/// The sender of members to a call, and the call.
+/// A chunk that is still collecting attempts: the type-erased sender for its members, and its
+/// handler call.
 type Meeting = (Box<dyn Any>, WeakShared<Call>);
 
 thread_local!(static MEETINGS: RefCell<HashMap<Claim, Meeting>> = RefCell::default());
 
-/// Closes a meeting.
+/// Closes a chunk to new members when dropped.
 struct Door(Claim);
 
 impl Drop for Door {
@@ -95,7 +98,8 @@ pub(crate) struct ChunkRunner<J, Args, H> {
 }
 
 impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
-    /// Returns the open meeting of a chunk, or begins one.
+    /// Returns the member sender and the handler call of an open chunk, and opens the chunk if
+    /// necessary.
     fn meet(&self, Seat { chunk, len, .. }: Seat) -> (mpsc::Sender<Member<J>>, Shared<Call>) {
         let open = MEETINGS.with_borrow(|open| {
             let (members, call) = open.get(&chunk)?;
@@ -129,7 +133,8 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         for Member { job, attempt, end } in members {
             match job {
                 Err(undecodable) => drop(end.send(undecodable)),
-                // A job of a serial key does not overtake one that is missing.
+                // A job with a serial key must not overtake an earlier job that is missing from the
+                // chunk.
                 Ok(_) if attempt.job.spec.terms.serial.is_some() && nth(&attempt) != jobs.len() => {
                 }
                 Ok(job) => {
@@ -146,7 +151,8 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
                 for (attempt, to) in waiting.into_iter().filter(|(_, to)| !to.is_closed()) {
                     let is_wanted = !*attempt.cancelled.borrow();
                     let end = match is_shared && is_wanted && attempt.job.needs_own_call(&shared) {
-                        // The cause is not one job, and the slot must not be held for a timeout of each.
+                        // Several jobs timed out on their own, so no single job is the cause. Do
+                        // not hold the slot for one timeout per job.
                         true if timeouts > 1 && !attempt.job.spec.terms.at_most_once => {
                             AttemptEnd::Snoozed {
                                 reason: "other jobs of its chunk timed out".into(),
@@ -173,7 +179,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> ChunkRunner<J, Args, H> {
         ends.await.map_or_else(|end| end, |mut ends| ends.remove(0))
     }
 
-    /// Returns the end of each job, or else the end of the whole call.
+    /// Calls the handler. Returns one outcome per job, or one failure for the whole call.
     async fn call(&self, jobs: Chunk<J>) -> Result<Vec<AttemptEnd>, AttemptEnd> {
         let Some(first) = jobs.first().map(|(_, cx)| cx.clone()) else { return Ok(Vec::new()) };
         let limit = jobs.iter().filter_map(|(_, cx)| self.options.limit(&cx.0.job.spec)).min();
@@ -216,7 +222,7 @@ impl<J: Job, Args: 'static, H: ChunkHandler<J, Args>> Runner for ChunkRunner<J, 
         })
     }
 
-    /// Each call has its own timeout.
+    /// Returns `None`, because each handler call enforces its own timeout.
     fn timeout(&self, _: &JobSpec) -> Option<Duration> {
         None
     }

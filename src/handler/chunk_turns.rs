@@ -1,4 +1,5 @@
-//! Runs the chunks of a batch handler whose jobs have a serial key, as [turns](meshwork_protocol::store::turns).
+//! Runs [serial chunks](meshwork_protocol::store::turns): the chunks of a batch handler whose jobs
+//! share a serial key.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,18 +21,19 @@ use tokio::sync::watch;
 
 use crate::handler::steps::store::{StepStore, ask};
 
-/// What the turns of a node share.
+/// The state shared by all serial chunks of a node.
 struct Turns {
     /// The handlers inside their middleware.
     handlers: Arc<Handlers>,
     hooks: Hooks,
     sharing: Sharing,
-    /// The latest followers of chunks that have failed, of which the store knows nothing.
+    /// The followers that recently failed in a chunk. The store does not record those failures.
     failed: Mutex<VecDeque<JobId>>,
     isolation: Mutex<Isolation>,
 }
 
-/// The latest keys that were running in a crash, each with the number of jobs that still run alone.
+/// The serial keys that were recently running when a node crashed, each with the number of jobs
+/// that must still run alone.
 ///
 /// The store suspects only the leader, but any job of its chunk may be the cause.
 #[derive(Default)]
@@ -51,7 +53,7 @@ impl Isolation {
     }
 }
 
-/// Returns `handlers`, with each batch handler of `rules` as the leader of turns.
+/// Returns `handlers`, with each batch handler in `rules` wrapped so that it runs serial chunks.
 pub(crate) fn lead(
     handlers: Arc<Handlers>,
     rules: &BTreeMap<HandlerName, ChunkRule>,
@@ -103,7 +105,8 @@ impl Runner for Leader {
 }
 
 impl Turns {
-    /// The leader's own attempt enforces its cancellation.
+    /// Runs one attempt with an unlimited cancellation grace period, because the leader's outer
+    /// attempt already enforces one.
     async fn attempt(&self, attempt: Attempt) -> AttemptEnd {
         attempted(self.handlers.clone(), attempt, Duration::MAX).await
     }
@@ -124,14 +127,16 @@ impl Turns {
         hooked(&self.hooks, attempt.clone(), self.attempt(attempt)).await
     }
 
-    /// A follower does not pass the dispatcher, which counts the jobs under a node's rates.
+    /// Returns whether none of the node's rate limits applies to `job`. Only such a job can be a
+    /// follower, because followers bypass the dispatcher, which enforces the rates.
     fn is_unmetered(&self, job: &JobSpec) -> bool {
         let of_handler = self.sharing.handlers.get(&job.handler);
         of_handler.is_none_or(|it| it.rate.is_none())
             && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
     }
 
-    /// Commits the jobs before the first one that fails. The others run again, so the key stays in order.
+    /// Runs a serial chunk, and commits the jobs before the first failure. The rest run again
+    /// later, which preserves the key's order.
     async fn chunk(
         &self,
         store: &StoreHandle,
@@ -146,7 +151,8 @@ impl Turns {
         let has_failed = leader.job.attempt > 1 || is_suspect || failed().contains(&own.id);
         let concurrency = self.sharing.handlers.get(&own.handler).and_then(|it| it.concurrency);
         let size = concurrency.map_or(rule.max_jobs, |it| rule.max_jobs.min(it as usize));
-        // A job that has failed would otherwise repeat its followers with each retry.
+        // A job that has failed runs alone. Otherwise each of its retries would rerun its
+        // followers.
         let max = if has_failed || own.terms.at_most_once { 0 } else { size.saturating_sub(1) };
         let (_, next) =
             store.call(ReadTurn { max, ..ReadTurn::state(key) }).await.unwrap_or_default();

@@ -15,16 +15,16 @@ use meshwork_protocol::durable::Reply;
 use meshwork_protocol::store::{ReadPrerequisites, StoreError};
 use tokio::sync::oneshot;
 
-/// What it takes to enqueue on a node. Its handlers find it among what they share.
+/// The handles needed to enqueue jobs on a node. Handlers get it from their attempt's extensions.
 #[derive(Clone)]
 pub(crate) struct Enqueuer {
     pub(crate) deque: Addr<DequeOwner>,
     pub(crate) host: Recipient<CallActor>,
-    /// The store, for what became of jobs that others have waited for.
+    /// Reads the outcomes of a job's prerequisites from the store.
     pub(crate) prerequisites: Recipient<Call<ReadPrerequisites>>,
     pub(crate) identity: Arc<meshwork_actors::runtime::identity::Identity>,
     pub(crate) ring: Arc<arc_swap::ArcSwap<meshwork_protocol::membership::hash_ring::HashRing>>,
-    /// Attempts of jobs that do not say how many, by handler.
+    /// The default attempt limit of each handler's jobs.
     pub(crate) max_attempts: Arc<BTreeMap<meshwork_protocol::id::HandlerName, u32>>,
     /// The PostgreSQL schema of the store.
     #[cfg(feature = "postgres")]
@@ -32,12 +32,12 @@ pub(crate) struct Enqueuer {
 }
 
 impl Enqueuer {
-    /// Accepts a job: it is stored when this returns.
+    /// Enqueues a job, and returns once it is stored.
     pub(crate) async fn enqueue<J: Job>(&self, job: Enqueue<J>) -> Result<Ticket<J>, EnqueueError> {
         self.deque.send(job).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Offers a message to the host of actors. See [`CallActor`] for `handler`.
+    /// Sends a message to `ActorHost`, and awaits the reply. See [`CallActor`] for `handler`.
     pub(crate) async fn call(
         &self,
         job: &UntypedEnqueue,
@@ -52,7 +52,8 @@ impl Enqueuer {
         reply.await.unwrap_or(Reply::Failed(StoreError::Stopped))
     }
 
-    /// The same as `enqueue` for a handler of the node, also while that shuts down.
+    /// Enqueues a job on behalf of a handler. Unlike `enqueue`, this also works while the node
+    /// shuts down.
     pub(crate) async fn enqueue_of_handler<J: Job>(
         &self,
         job: Enqueue<J>,
@@ -60,7 +61,7 @@ impl Enqueuer {
         self.deque.send(OfHandler(job)).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Accepts a batch of a handler of the node, also while the node shuts down.
+    /// Enqueues a batch on behalf of a handler, even while the node shuts down.
     pub(crate) async fn enqueue_batch_of_handler(
         &self,
         batch: Batch,
@@ -68,7 +69,7 @@ impl Enqueuer {
         self.deque.send(BatchOfHandler(batch)).await.unwrap_or(Err(StoreError::Stopped.into()))
     }
 
-    /// Accepts a batch in a transaction of the caller's.
+    /// Enqueues a batch in the caller's transaction.
     #[cfg(feature = "postgres")]
     pub(crate) async fn enqueue_batch_in(
         &self,
@@ -79,7 +80,7 @@ impl Enqueuer {
         meshwork_actors::store::postgres::insert_batch(client, &self.schema, batch, place).await
     }
 
-    /// Accepts a job in a transaction of the caller's.
+    /// Enqueues a job in the caller's transaction.
     #[cfg(feature = "postgres")]
     pub(crate) async fn enqueue_in<J: Job>(
         &self,
@@ -87,7 +88,7 @@ impl Enqueuer {
         job: Enqueue<J>,
     ) -> Result<Ticket<J>, EnqueueError> {
         let (affinity, spec) = self.place(job.into_untyped()?);
-        // Where another has its unique key, that is the one.
+        // If another job holds the unique key, this returns that job's id.
         let id = meshwork_actors::store::postgres::insert(client, &self.schema, &affinity, &spec)
             .await?;
         Ok(Ticket::of_request(spec.id, id))

@@ -11,7 +11,7 @@ use meshwork_protocol::time::micros;
 
 use super::polling;
 
-/// Causes of an error that are told.
+/// The maximum number of an error's sources that its message includes.
 const CAUSES_MAX: usize = 16;
 
 /// The error that a handler returns. It determines whether and when the job is retried.
@@ -51,7 +51,7 @@ pub struct JobError {
     origin: Tag,
 }
 
-/// Lets a flow recognise the error of a step. It takes no part in comparisons.
+/// Lets a flow recognise the error of a step. Comparisons of errors ignore it.
 #[derive(Clone, Copy, Debug, Eq)]
 struct Tag(Origin);
 
@@ -136,8 +136,8 @@ impl JobError {
 
     /// Converts this into a [`std::error::Error`], which `anyhow` and similar libraries accept.
     ///
-    /// When that error, or one that has it as a cause, is converted back, it has the same effect on the
-    /// job as this one. See [`AnyError`](crate::AnyError) for an example.
+    /// If the returned error, or an error caused by it, is converted back, it has the same effect
+    /// on the job as the original. See [`AnyError`](crate::AnyError) for an example.
     pub fn into_std(self) -> impl Error + Send + Sync + 'static {
         Standard(Original(self))
     }
@@ -175,7 +175,7 @@ impl JobError {
         }
     }
 
-    /// Marks the error as that of a setback, just before the handler gets it.
+    /// Tags the error with the number of its observed failure, just before the handler gets it.
     pub(super) fn of(self, setback: usize) -> Self {
         polling::attribute(Some(setback));
         Self { origin: Tag(Origin::Setback(setback)), ..self }

@@ -52,7 +52,7 @@ pub trait AttemptHook: Send + Sync + 'static {
     }
 }
 
-/// A user's hook, as the node's actors call it.
+/// Adapts a user's [`AttemptHook`] to the trait that the node's actors call.
 pub(crate) struct UserHook<H>(pub(crate) H);
 
 impl<H: AttemptHook> Hook for UserHook<H> {

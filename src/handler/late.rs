@@ -20,7 +20,8 @@ const WAIT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct LateData(pub(crate) watch::Sender<Extensions>);
 
-/// A handler that begins when a value is there. Its time limit begins then, too.
+/// Wraps a handler so that it starts only once a required value is provided. Its timeout starts
+/// then too.
 pub(crate) struct Awaiting {
     pub(crate) runner: Arc<dyn Runner>,
     pub(crate) value: (TypeId, &'static str),

@@ -258,8 +258,8 @@ impl JobContext {
         self.0.job.spec.tick_ms().map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms))
     }
 
-    /// Returns the id of the node on which the job was enqueued. A job that no node accepted has
-    /// another name, such as `(schedule)`.
+    /// Returns the id of the node on which the job was enqueued. If no node accepted the job, this
+    /// is a placeholder such as `(schedule)`.
     pub fn origin(&self) -> &NodeId {
         &self.0.job.spec.origin
     }
@@ -348,7 +348,8 @@ impl JobContext {
         self.placer()
     }
 
-    /// Returns the enqueuer to a caller that does not store a job with it.
+    /// Returns the enqueuer without checking that sending is allowed. The caller must not store a
+    /// job with it.
     fn placer(&self) -> Result<Arc<Enqueuer>, StoreError> {
         self.0.extensions.get().ok_or_else(|| {
             StoreError::Unusable(
@@ -440,7 +441,7 @@ impl FromAttempt for JobContext {
     }
 }
 
-/// What a node must have for handlers that take a transaction.
+/// The shared data that a handler with a `PgTransaction` argument requires.
 #[cfg(feature = "postgres")]
 pub(crate) const TRANSACTIONS: DataType = DataType {
     id: TypeId::of::<meshwork_actors::store::postgres::Transactions>(),
@@ -475,16 +476,16 @@ impl<T: Send + Sync + 'static> FromAttempt for Data<T> {
     }
 }
 
-/// The job of an attempt.
+/// Deserializes the arguments of an attempt's job.
 ///
 /// # Errors
-/// The end of the attempt: its arguments are not the job's.
+/// Returns [`AttemptEnd::BadArguments`] if they cannot be deserialized as `J`.
 pub(crate) fn arguments<J: Job>(attempt: &Attempt) -> Result<J, AttemptEnd> {
     serde_json::from_str(&attempt.job.spec.arguments)
         .map_err(|e| AttemptEnd::BadArguments(e.to_string()))
 }
 
-/// How an attempt ended whose handler returned this.
+/// Converts a handler's return value into the attempt's outcome.
 pub(crate) fn end_of<J: Job>(returned: Result<J::Output, JobError>) -> AttemptEnd {
     returned.map_or_else(JobError::into_end, |output| encode(&output))
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use meshwork_protocol::job::AttemptEnd;
 
-/// The pause of a job whose handler could not be begun.
+/// The delay before retrying a job whose handler could not be started.
 const NOT_BEGUN_PAUSE: Duration = Duration::from_secs(1);
 
-/// How an attempt ended whose handler was not begun, for this reason: it counts as none. But a job that runs at most
-/// once has had its only start.
+/// Returns the outcome of an attempt whose handler could not be started. The attempt is not
+/// counted, except for an at-most-once job, which has used its only start.
 pub(crate) fn not_begun(at_most_once: bool, error: String) -> AttemptEnd {
     match at_most_once {
         true => AttemptEnd::Retry { error, after: None },

@@ -46,7 +46,7 @@ pub struct JobOptions {
     pub(crate) chunk: ChunkRule,
 }
 
-/// The pause after an attempt, by its number.
+/// A function that computes the backoff from the number of the failed attempt.
 #[derive(Clone)]
 struct BackoffBy(Arc<dyn Fn(u32) -> Duration + Send + Sync>);
 
@@ -56,7 +56,7 @@ impl fmt::Debug for BackoffBy {
     }
 }
 
-/// Time that an attempt has without [`JobOptions::timeout`].
+/// The default of [`JobOptions::timeout`].
 pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
 /// The longest period of [`JobOptions::retry_for`], which keeps the number of attempts small.
@@ -126,10 +126,10 @@ impl JobOptions {
         self.backoff(backoff, backoff_max).max_attempts(attempts)
     }
 
-    /// Gives a job all its attempts back whenever it finishes a new [step](crate::JobContext::step).
+    /// Resets a job's attempt count whenever it finishes a new [step](crate::JobContext::step).
     ///
-    /// The attempts and the backoff then apply to each step, so a long flow does not die of unrelated
-    /// failures. By default, all steps share the job's attempts.
+    /// The attempts and the backoff then apply to each step, so unrelated failures do not add up to
+    /// fail a long flow. By default, all steps share the job's attempts.
     #[must_use]
     pub fn attempts_per_step(mut self) -> Self {
         self.renews_attempts = true;
@@ -151,9 +151,10 @@ impl JobOptions {
     /// Sets when a [batch handler](crate::MeshBuilder::job_chunked) is called: once a node has `max_jobs`
     /// jobs of one tenant, or the first of them has waited there for `max_wait`.
     ///
-    /// The limits are 1 to 1,024 jobs and 60 s, and the defaults are 100 jobs and 100 ms. A call also has at
-    /// most about 4 MiB of arguments. Jobs under a mesh-wide limit wait for at most 1 s, because they hold
-    /// its places. The jobs start only when the wait is over. Other handlers ignore this option.
+    /// The limits are 1 to 1,024 jobs and 60 s, and the defaults are 100 jobs and 100 ms. A call
+    /// also has at most about 4 MiB of arguments. Jobs under a mesh-wide limit wait for at most 1
+    /// s, because they hold its permits. The jobs start only when the wait is over. Other handlers
+    /// ignore this option.
     #[must_use]
     pub fn chunk(mut self, max_jobs: usize, max_wait: Duration) -> Self {
         self.chunk = ChunkRule { max_jobs, max_wait };
@@ -243,7 +244,7 @@ impl JobOptions {
         self.max_attempts
     }
 
-    /// The time that an attempt of `job` has.
+    /// Returns the timeout that the node enforces on an attempt of `job`.
     pub(crate) fn limit(&self, job: &JobSpec) -> Option<Duration> {
         job.overrides.timeout.or(self.timeout).filter(|_| !self.is_self_timed)
     }
@@ -252,7 +253,8 @@ impl JobOptions {
         self.retry
     }
 
-    /// The pause after attempt number `attempt`, where it is computed.
+    /// Returns the backoff after attempt number `attempt`, if a [`backoff_by`](Self::backoff_by)
+    /// function is set.
     pub(crate) fn own_backoff(&self, attempt: u32) -> Option<Duration> {
         self.backoff_by.as_ref().map(|BackoffBy(delay)| delay(attempt))
     }

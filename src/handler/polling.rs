@@ -1,4 +1,4 @@
-//! What the code inside a handler can learn about the current poll of that handler.
+//! Task-local information about the current poll of a handler.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -8,7 +8,7 @@ use std::task::Poll;
 use meshwork_protocol::flow::Origin;
 
 struct Polling {
-    /// The origin of the errors that are created now.
+    /// The origin to assign to newly created errors.
     origin: Cell<Origin>,
     is_probe: bool,
 }
@@ -24,7 +24,7 @@ pub(super) fn origin() -> Origin {
     POLLING.try_with(|it| it.origin.get()).unwrap_or_default()
 }
 
-/// Attributes the errors that the handler creates next to `setback`, or to none.
+/// Attributes the errors that the handler creates next to the given observed failure, or to none.
 pub(super) fn attribute(setback: Option<usize>) {
     let _ = POLLING.try_with(|it| it.origin.set(setback.map_or(Origin::Unknown, Origin::After)));
 }

@@ -27,7 +27,7 @@ pub struct Prerequisites {
     store: Recipient<Call<ReadPrerequisites>>,
     job: JobId,
     read: VecDeque<EndedJob>,
-    /// Where the next page begins; none after the last.
+    /// The start of the next page, or `None` after the last page.
     from: Option<u32>,
 }
 

@@ -30,10 +30,10 @@ pub(crate) struct ProgressBoard {
 struct Reports {
     unwritten: BTreeMap<Claim, Progress>,
     in_flight: BTreeSet<Claim>,
-    /// How many reports were made for followers since the last write.
+    /// The number of reports that each attempt has made for followers since the last write.
     announced: BTreeMap<Claim, usize>,
-    /// The attempts whose latest report was over the limit, and is announced with the next write or at
-    /// their end.
+    /// The attempts whose latest report exceeded the announcement limit. That report is announced
+    /// with the next write, or when the attempt finishes.
     withheld: BTreeMap<Claim, Live>,
 }
 
@@ -66,14 +66,16 @@ impl ProgressBoard {
         }
     }
 
-    /// Waits for a report, and takes all that there are. Call [`rest`](Self::rest) after writing them.
+    /// Waits until there is an unwritten report, and takes all of them. Call [`rest`](Self::rest)
+    /// after writing them.
     pub(crate) async fn take(&self) -> Vec<(Claim, Progress)> {
         loop {
             self.changed.notified().await;
             let mut reports = self.reports();
             reports.announced.clear();
             let taken = std::mem::take(&mut reports.unwritten);
-            // Followers prefer the last announced report to the stored one.
+            // Announce the withheld reports, because followers prefer the last announced report to
+            // the stored one.
             for (claim, live) in std::mem::take(&mut reports.withheld) {
                 if let Some(progress) = taken.get(&claim) {
                     News::Progress(&progress.to_string()).announce(&live, claim.job);
@@ -86,7 +88,7 @@ impl ProgressBoard {
         }
     }
 
-    /// Ends a write, and waits for `pause` or until a handler needs a flush.
+    /// Marks the write as complete, and waits for `pause` or until a handler needs a flush.
     pub(crate) async fn rest(&self, pause: Duration) {
         self.reports().in_flight.clear();
         self.written.notify_waiters();

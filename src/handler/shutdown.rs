@@ -5,7 +5,7 @@ use tokio::sync::watch;
 
 use super::{JobContext, polling};
 
-/// Where handlers see until when they may return, once a shutdown is asked for.
+/// Gives handlers the shutdown deadline, once a shutdown is requested.
 pub(crate) struct ShutdownRequested(pub(crate) watch::Receiver<Option<Instant>>);
 
 impl JobContext {
@@ -44,7 +44,7 @@ impl JobContext {
             {
                 return;
             }
-            // Nobody holds the node any more who could shut it down.
+            // No handle to the node is left, so a shutdown can never be requested.
             std::future::pending::<()>().await;
         })
         .await;

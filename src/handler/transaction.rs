@@ -60,8 +60,9 @@ impl fmt::Debug for PgTransaction {
     }
 }
 
-/// Runs a handler in a transaction, and ends that by what it returns. Its time begins then, not with the wait for a
-/// connection. Where there is none, the handler is not begun.
+/// Runs a handler in a transaction, and commits or rolls back according to its result. The timeout
+/// starts once the transaction has begun. If no connection is available, the handler is not
+/// started.
 pub(super) async fn run(
     attempt: Attempt,
     limit: Option<Duration>,
@@ -77,7 +78,7 @@ pub(super) async fn run(
         Err(error) => {
             let mut end = not_begun(attempt.job.spec.terms.at_most_once, error);
             if let AttemptEnd::NotStarted { delay, .. } = &mut end {
-                // The longer it lasts, the less often it is tried.
+                // Back off in proportion to the length of the outage.
                 *delay += transactions.outage();
             }
             return end;
@@ -96,7 +97,7 @@ async fn run_in(
     let extensions = attempt.extensions.with(PgTransaction(transaction.clone()));
     let end = handler(Attempt { extensions, ..attempt }).await;
     if Arc::strong_count(&transaction) > 1 {
-        // A task that the handler has aborted goes in its next turn, and what it holds with it.
+        // Yield, so that tasks which the handler has aborted drop their clones of the transaction.
         tokio::task::yield_now().await;
     }
     match (end, Arc::into_inner(transaction)) {
@@ -106,7 +107,7 @@ async fn run_in(
                 Err(error) => retry(format!("failed to commit the transaction: {error}")),
             }
         }
-        // What that does after a commit would be part of nothing.
+        // A clone is still alive. After a commit, its statements would run outside the transaction.
         (AttemptEnd::Succeeded(_), None) => {
             let error = "the transaction was not committed because it was still in use after the handler returned; drop every clone of the PgTransaction before returning";
             retry(error.into())
@@ -115,7 +116,7 @@ async fn run_in(
             transaction.rollback().await;
             end
         }
-        // It is undone when the last goes that uses it.
+        // The transaction is rolled back when its last clone is dropped.
         (end, None) => end,
     }
 }

@@ -13,7 +13,8 @@ use meshwork_actors::live::handle::Reader;
 use meshwork_actors::runtime::subscribers::Delivery;
 use meshwork_protocol::live::error::LiveError;
 
-/// How often a quiet subscription checks whether its actor has stopped, which actix does not announce.
+/// How often an idle subscription checks whether its recipient has stopped, because actix sends no
+/// notification.
 const CHECK_RECIPIENT_EVERY: Duration = Duration::from_secs(2);
 
 /// Decodes the items of one kind of subscription.

@@ -11,8 +11,8 @@ use meshwork_protocol::machine::Machine;
 use meshwork_protocol::time::Instant;
 use tokio::sync::watch;
 
-/// Runs a message or a timer, and the messages that follow from it, for at most about `max` attempts.
-/// Returns the end of each attempt.
+/// Runs a message or a timer, and the messages that follow from it, for at most about `max`
+/// attempts. Returns the outcome of each attempt.
 pub(super) async fn run(
     mut host: Host,
     (store, stage): (&StoreRecipients, &Stage),

@@ -118,8 +118,8 @@ impl ContextBuilder {
         self
     }
 
-    /// Makes the job that of a schedule's [tick](JobContext::tick). The tick also becomes the timestamp
-    /// of the job's id.
+    /// Marks the job as enqueued for this [tick](JobContext::tick) of a schedule. The tick also
+    /// becomes the timestamp of the job's id.
     pub fn tick(mut self, tick: SystemTime) -> Self {
         self.tick = Some(tick);
         self

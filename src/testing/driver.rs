@@ -26,12 +26,13 @@ use crate::testing::actors;
 use crate::testing::context::attempt;
 use crate::testing::runtime::sleep_in_real_time;
 
-/// Attempts of one drain: a job that enqueues itself would never let it end.
+/// The maximum number of attempts in one drain. Without it, a job that enqueues itself would loop
+/// forever.
 const DRAIN_ATTEMPTS_MAX: usize = 100_000;
 /// How often an idle driver looks for jobs. Nothing notifies it when one becomes due.
 const POLL_EVERY: Duration = Duration::from_millis(2);
 
-/// The end of each attempt that has run.
+/// The outcome of each attempt that has run.
 type Ends = Vec<Disposition>;
 /// Handlers whose jobs are not claimed.
 type Excluded = BTreeSet<HandlerName>;
@@ -110,7 +111,8 @@ impl Driver {
 
     /// Runs a job, and the jobs and messages that it calls.
     async fn run_with_calls(&self, job: ClaimedJob, mut callers: Excluded, ends: &mut Ends) {
-        // Otherwise each job of a backlog would run inside the call of the one before it.
+        // Exclude the caller's own handler. Otherwise each job of a backlog would run nested in the
+        // previous job's call.
         callers.insert(job.spec.handler.clone());
         let mut calls = self.mesh.stored_calls().subscribe();
         let (running, mut ended) = oneshot::channel::<()>();
@@ -126,7 +128,7 @@ impl Driver {
                     _ = &mut ended => return,
                     call = calls.recv() => call,
                 };
-                // Missed calls are due, so they run with the next one.
+                // Lagging is harmless: the missed calls are due, so they run with the next call.
                 if let Ok(called) = call {
                     self.answer(called, &callers, ends).await;
                 }
@@ -136,7 +138,7 @@ impl Driver {
         ends.extend(own);
     }
 
-    /// Runs a called job or message, and advances the clock over the backoffs that hold it up.
+    /// Runs a called job or message, and advances the clock past any backoffs that delay it.
     async fn answer(&self, called: JobId, callers: &Excluded, ends: &mut Ends) {
         while let Some(record) = self.ask(ReadJob { job: called }).await {
             let JobSummary { handler, state, due_in, .. } = record.summary;
@@ -156,7 +158,7 @@ impl Driver {
         self.mesh.hint_outcome(called).await;
     }
 
-    /// Returns the rest of the backoff that holds up an unfinished message.
+    /// Returns the remaining backoff that delays an unfinished message.
     async fn backoff_before(&self, message: JobId) -> Option<Duration> {
         let JobSummary { state, tenant, key, .. } =
             self.ask(ReadJob { job: message }).await?.summary;

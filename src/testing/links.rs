@@ -12,11 +12,12 @@ use tokio::sync::{mpsc, watch};
 
 use crate::links::{Connecting, Connector, Links, Stream, TcpConnector, Transmit};
 
-/// Datagrams in flight from one node; more are lost, as they are on a full link.
+/// The maximum number of datagrams in flight from one node. Further ones are dropped, as on a
+/// congested link.
 const DATAGRAMS_MAX: usize = 4_096;
-/// Largest piece of a stream that travels as one.
+/// The maximum size of a chunk of stream data, which is delayed as a unit.
 const CHUNK_BYTES: usize = 16 << 10;
-/// Pieces of a stream in flight in one direction: a megabyte of them at most.
+/// The maximum number of chunks in flight in one direction of a stream, up to 1 MiB in total.
 const CHUNKS_MAX: usize = 64;
 /// How long TCP waits before it sends a lost segment again.
 const RETRANSMIT: Duration = Duration::from_millis(200);
@@ -99,16 +100,16 @@ impl LinkTable {
         });
     }
 
-    /// The way to `to`; to an address that was never set it is whole.
+    /// Returns the link to `to`, or [`Link::WHOLE`] if none was set.
     fn link(&self, to: SocketAddr) -> Link {
         self.0.borrow().get(&to).copied().unwrap_or_default()
     }
 
-    /// Waits until the link is so.
+    /// Waits until the link to `to` satisfies the predicate.
     async fn until(&self, to: SocketAddr, is_so: impl Fn(&Link) -> bool) {
         let mut links = self.0.subscribe();
         let is_so = |links: &HashMap<_, _>| links.get(&to).is_none_or(&is_so);
-        // It ends with the table, and this has a clone of it.
+        // This cannot fail, because `self` keeps the sender alive.
         let _ = links.wait_for(is_so).await;
     }
 }
@@ -123,10 +124,11 @@ impl Links for LinkTable {
     }
 }
 
-/// Passes datagrams on to the socket when they have travelled long enough.
+/// Forwards datagrams to the socket after the emulated latency.
 ///
-/// Owns the datagrams in flight. Receives [`Transmit`] from the prober, on the arbiter where the node was started; sends
-/// it on to `GossipSocket`. On death nothing is sent any more, and the node looks dead to the others.
+/// It owns the datagrams in flight, and runs on the arbiter that started the node. It receives
+/// [`Transmit`] from the prober, and forwards it to `GossipSocket`. If it dies, no more datagrams
+/// are sent, and peers see the node as dead.
 struct LinkEmulator {
     table: LinkTable,
     socket: Recipient<Transmit>,
@@ -173,12 +175,12 @@ impl Connector for EmulatedConnector {
     }
 }
 
-/// How long one way takes for a piece of a stream.
+/// Returns the one-way delay of a chunk, including a random retransmission.
 fn late(link: &Link) -> Duration {
     link.one_way + if fastrand::f64() < link.loss { RETRANSMIT } else { Duration::ZERO }
 }
 
-/// The near end of a stream to `to`. Needs a local task set.
+/// Wraps a stream to `to` in the emulated link, and returns its local end. Requires a `LocalSet`.
 fn emulate_stream<S>(stream: S, table: &LinkTable, to: SocketAddr) -> DuplexStream
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
@@ -200,8 +202,8 @@ struct Way {
 }
 
 impl Way {
-    /// Carries bytes from `from` to `to`, each as long after it was read as the link takes, and then the end; an error of
-    /// either ends the way.
+    /// Copies bytes from `from` to `to`, delaying each chunk and the end of the stream by the
+    /// link's latency. An error on either side ends the copy.
     async fn carry<R, W>(self, mut from: R, mut to: W)
     where
         R: AsyncRead + Unpin,
@@ -222,15 +224,15 @@ impl Way {
             while let Some((due, piece)) = receiver.recv().await {
                 sleep_until(due).await;
                 self.table.until(self.to, self.is_open).await;
-                // The end of the stream is an empty piece.
+                // An empty chunk marks the end of the stream.
                 if piece.is_empty() || to.write_all(&piece).await.is_err() {
                     break;
                 }
             }
-            // The peer that is told of the end may be gone already.
+            // The peer may already be gone.
             let _ = to.shutdown().await;
         };
-        // Once nothing can be put out, there is nothing to take in for.
+        // Stop reading once the writing side has finished.
         tokio::select! {
             () = put_out => {}
             () = async { take_in.await; std::future::pending().await } => {}
@@ -336,7 +338,7 @@ mod tests {
         LocalSet::new().run_until(test).await;
     }
 
-    /// A socket that keeps what it is given, and when.
+    /// A fake socket that records each datagram and its arrival time.
     #[derive(Default)]
     struct Kept(Vec<(Instant, Vec<u8>)>);
 

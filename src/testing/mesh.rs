@@ -200,9 +200,9 @@ impl TestMesh {
     ///
     /// This includes jobs that become due during the call, such as follow-up jobs that handlers enqueue.
     ///
-    /// When a job [calls](Mesh::call) a durable actor, all due messages run beside it. If a message of
-    /// that actor fails, the clock advances over its backoff. A job can call a job of another type in the
-    /// same way.
+    /// When a job [calls](Mesh::call) a durable actor, all due messages run while the job waits. If
+    /// a message of that actor fails, the clock advances past its backoff. A job can call a job of
+    /// another type in the same way.
     ///
     /// # Panics
     /// Panics after 100,000 attempts, which usually means that a job keeps enqueuing itself.

@@ -30,7 +30,8 @@ pub(super) async fn like_a_node<T>(mut work: LocalBoxFuture<'_, T>) -> T {
     let mut local = LocalSet::new();
     let output = local.run_until(work).await;
     if (&mut local).now_or_never().is_none() {
-        // Unfinished tasks go on in the test's own `LocalSet`. Only a panic shows that it has none.
+        // Move unfinished tasks to the test's own `LocalSet`. If there is none, `spawn` panics, and
+        // there is no other way to detect that.
         drop(catch_unwind(AssertUnwindSafe(|| actix_rt::spawn(local))));
     }
     output
@@ -44,8 +45,9 @@ fn is_paused() -> bool {
 
 /// Completes once a paused clock has passed `limit`.
 ///
-/// That clock jumps to the next timer whenever the handler awaits another thread, such as the store's. So
-/// this sets no timer until the attempt is stuck, and relies on being polled together with the handler.
+/// A paused clock jumps to the next timer whenever the handler awaits another thread, such as the
+/// store's. This future therefore sets no timer until the attempt is stuck, and relies on being
+/// polled together with the handler.
 fn time_limit(limit: Duration) -> BoxFuture<'static, ()> {
     let Some(deadline) = Instant::now().checked_add(limit) else {
         return Box::pin(std::future::pending());
@@ -58,7 +60,8 @@ fn time_limit(limit: Duration) -> BoxFuture<'static, ()> {
                 if Instant::now() > deadline { Poll::Ready(()) } else { pause.as_mut().poll(cx) }
             })
             .await;
-            // One poll begins the pause, and one ends it.
+            // One poll starts the sleep and one ends it, so two polls mean that the handler was
+            // never woken.
             if polls <= 2 && Instant::now() <= deadline {
                 return sleep_until(deadline).await;
             }

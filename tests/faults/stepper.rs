@@ -1,14 +1,14 @@
 //! Kills a process at every instruction boundary of every operation on the pass memory.
 //!
-//! A victim process stops itself, does one operation of the production code, and signals itself. The
-//! test steps it one machine instruction at a time and kills it after `k` of them, for each `k` from
-//! the first to the last (or for a sample of them: see `kills_max`).
-//! After each kill the survivors recover, and it is checked that
+//! A victim process stops itself, runs one operation of the production code, and signals itself.
+//! The test single-steps it and kills it after `k` machine instructions, for every `k` or for a
+//! sample (see `kills_max`). After each kill the survivors recover, and the test checks that:
 //!
-//! - a pass of the victim was never accepted, or is run and comes to a client of the victim's name
-//!   exactly once; one that the victim collected is free only after the victim had been told its end;
-//! - the passes of the others come back exactly once each, with the right result;
-//! - no row stays taken, and the rings serve three rounds of their cells more.
+//! - each pass of the victim was either never accepted, or runs and is delivered exactly once to a
+//!   client with the victim's name; a slot that the victim collected is freed only after the victim
+//!   has received the outcome;
+//! - each pass of the survivors is delivered exactly once, with the right result;
+//! - no row is leaked, and the rings still work for three more laps.
 //!
 //! A system call counts as one step, because the kernel completes it as a whole. Single-stepping to
 //! each `k` would be slow, so the test records the steps of one victim. Later victims run at full
@@ -55,13 +55,13 @@ use crate::transfers;
 const GEOMETRY: Geometry =
     Geometry { clients: 2, slots_per_client: 64, workers: 64, payload_bytes: 4_096 };
 
-/// Passes that must still run after a kill: three rounds of a ring's cells.
+/// The number of passes that must still run after a kill: three laps of a ring.
 const FURTHER: u64 = 3 * 256;
 
-/// More than any operation has.
+/// An upper bound on the number of instructions in any operation.
 const STEPS_MAX: usize = 200_000;
 
-/// What the victim submits or collects is marked from here on.
+/// The first tag of the passes that the victim submits or collects.
 const VICTIMS: u64 = 1_000;
 
 pub(crate) const TESTS: &[Named<fn()>] = &[
@@ -95,8 +95,10 @@ pub(crate) const ROLES: &[Named<Role>] = &[
     ("both sides", |words: &[&str]| transfers::play(words[0].as_ref(), words[1].parse().unwrap())),
 ];
 
-/// Two lines of its slot go there and back. So do that of 8 hints, and that of a turn's completions; a pass that is alone
-/// has a line of hints to itself, and needs no completion.
+/// Checks the cache-line transfers and locked instructions per pass. Two cache lines of a pass's
+/// slot move to the worker and back. So do a line that 8 hints share, and a line that one
+/// iteration's completions share. A lone pass has the line of hints to itself, and needs no
+/// completion.
 fn lines_of_a_pass() {
     let cases = [("512", 4.25..=4.5, 2.5), ("1", 6.0..=6.0, 5.2)];
     std::thread::scope(|scope| {
@@ -134,11 +136,11 @@ fn pin_to(cpu: usize) {
 
 struct Operation {
     name: &'static str,
-    /// Leaves what the victim will find.
+    /// Sets up the pass memory before the victim starts.
     prepare: fn(&mut Scene),
-    /// In the victim: joins, and returns what will be stepped through.
+    /// Runs in the victim: joins the host, and returns the operation to single-step.
     victim: fn(&Arc<PassHost>) -> Box<dyn FnOnce()>,
-    /// Which passes of the victim's name must come back, and which may.
+    /// The tags of the victim's passes that must be delivered, and of those that may be.
     must: &'static [u64],
     may: &'static [u64],
 }
@@ -184,7 +186,7 @@ const SUBMIT_LONG: Operation = Operation {
     may: &[VICTIMS],
 };
 
-/// Some may have been submitted: nobody had been told that all were.
+/// Any subset may have been submitted, because the call has not returned.
 const SUBMIT_TOGETHER: Operation = Operation {
     name: "submit three together",
     prepare: |scene| scene.submit(4),
@@ -213,7 +215,7 @@ const COMPLETE: Operation = Operation {
     name: "claim, run, complete",
     prepare: |scene| {
         scene.submit(4);
-        // So that the victim has someone to wake.
+        // Mark the client as sleeping, so that the victim has to wake it.
         scene.host.ring().client(scene.client.index()).sleeping().store(1, SeqCst);
     },
     victim: |host| {
@@ -253,7 +255,7 @@ const COLLECT: Operation = Operation {
         let client = ManuallyDrop::new(PassClient::join(host, named("victim")).unwrap());
         Box::new(move || {
             client.poll(|end| {
-                // Told before the slot is free.
+                // Report the tag to the test before the slot is freed.
                 let _ = nix::unistd::write(std::io::stdout(), &end.tag.to_le_bytes());
             });
         })
@@ -353,12 +355,13 @@ const JOIN_CLIENT: Operation = Operation {
     may: &[],
 };
 
-/// Every row is taken: the victim takes that of a dead client of another name.
+/// Every row is in use, so the victim evicts a dead client with a different name.
 const EVICT: Operation = Operation {
     name: "join as client, in the row of one of another name",
     prepare: |scene| {
-        // None that waits: one that looks for its hint hashes with a random key, and goes another way
-        // each time. The client is unnamed, or every round would print a notice of its dropped results.
+        // Leave no waiting pass: searching for its hint hashes with a random key, so the
+        // instructions would differ in each run. The client is unnamed, because otherwise every
+        // round would log its dropped results.
         scene.leave("", 3, 0);
         scene.submit(4);
     },
@@ -381,7 +384,8 @@ const LEAVE_CLIENT: Operation = Operation {
     may: &[],
 };
 
-/// A worker dies with a pass that has attempts left, one that has none, and one that is done.
+/// Simulates a worker that dies with passes that have attempts left, one that has none, and one
+/// that is done.
 fn die_at_work(scene: &mut Scene) {
     scene.submit(4);
     let last_try = pass(scene.take_tag()).attempts(1);
@@ -430,7 +434,7 @@ const OPERATIONS: [&Operation; 16] = [
     &LEAVE_CLIENT,
 ];
 
-/// The survivors, and what they expect.
+/// The surviving worker and client, and the expected results.
 struct Scene {
     directory: tempfile::TempDir,
     host: Arc<PassHost>,
@@ -440,7 +444,7 @@ struct Scene {
     /// Passes of the surviving client that are in flight.
     submitted: Vec<u64>,
     poisoned_at_most: usize,
-    /// What the victim left in the slots, and how often.
+    /// How many victims left each combination of slot states.
     left: BTreeMap<String, u64>,
     faults: Vec<String>,
     boundaries: usize,
@@ -485,7 +489,7 @@ impl Scene {
         }
     }
 
-    /// A client of that name dies, and leaves some passes that are done and some that wait.
+    /// Simulates a client that dies and leaves `done` finished passes and `waiting` queued ones.
     fn leave(&mut self, name: &str, done: u64, waiting: u64) {
         let client = PassClient::join(&self.host, named(name)).unwrap();
         for tag in 0..done {
@@ -497,7 +501,7 @@ impl Scene {
         }
     }
 
-    /// The surviving worker runs all that it finds.
+    /// Runs all ready passes on the surviving worker, and returns their number.
     fn run_all(&mut self) -> usize {
         let slots = self.host.ring().layout().slot_count() as usize;
         let mut ran = 0;
@@ -514,8 +518,8 @@ impl Scene {
         ran
     }
 
-    /// Starts a victim, lets `advance` have it, and kills it. What `advance` said, and what the victim
-    /// had told.
+    /// Starts a victim, calls `advance` with it, and kills it. Returns the result of `advance`, and
+    /// the tags that the victim has reported.
     fn with_victim<R>(
         &self,
         operation: &Operation,
@@ -526,7 +530,7 @@ impl Scene {
         let (told, teller) = std::io::pipe().unwrap();
         let mut command = harness::command("victim", &[directory, &index.to_string()]);
         let started = command.stdin(Stdio::null()).stdout(teller).spawn().unwrap();
-        // With its copy of the pipe.
+        // Close the command's copy of the pipe's write end.
         drop(command);
         let pid = Pid::from_raw(started.id() as i32);
         let status = waitpid(pid, None).unwrap();
@@ -551,7 +555,7 @@ impl Scene {
         self.faults.push(format!("killed after {k}: {what}"));
     }
 
-    /// One victim, and what it leaves.
+    /// Runs and kills one victim, recovers, and checks the pass memory.
     fn try_victim<R>(
         &mut self,
         operation: &Operation,
@@ -666,18 +670,18 @@ fn tags(mut told: PipeReader) -> Vec<u64> {
 
 /// The instructions of one run of an operation.
 struct Trace {
-    /// Where the victim stands after this number of steps.
+    /// The victim's instruction pointer after each number of steps.
     at: Vec<u64>,
-    /// For each, the step up to it from where it is reached soonest, and how often the victim has come
-    /// to that instruction by then.
+    /// For each step, the cheapest breakpoint at or before it: the breakpoint's step, and how many
+    /// times its instruction has been reached by then.
     anchors: Vec<(usize, usize)>,
 }
 
-/// Victims that may go another way than the recorded one, as those do that hash with a random key,
-/// before one is stepped from its start.
+/// How many victims may diverge from the recorded path before one is single-stepped from the start.
+/// Hashing with a random key causes such divergence.
 const TRIES: usize = 4;
 
-/// What it costs to run to a breakpoint, in steps.
+/// The cost of running to a breakpoint, in single steps.
 const HIT_COST: usize = 4;
 
 impl Trace {
@@ -694,7 +698,8 @@ impl Trace {
             let hits = visits.entry(here).or_default();
             *hits += 1;
             cost += 1;
-            // The victim starts on that instruction, and so would be stopped at once.
+            // The first instruction cannot be an anchor, because a breakpoint there would fire
+            // immediately.
             if here != start && *hits * HIT_COST < cost {
                 cost = *hits * HIT_COST;
                 anchors.push((k, *hits));
@@ -705,8 +710,8 @@ impl Trace {
         Self { at, anchors }
     }
 
-    /// Brings a victim to where it is after `k` steps: at full speed to an instruction that it comes
-    /// to seldom, and from there in steps. False if it went another way than the recorded one.
+    /// Advances a victim by `k` steps: at full speed to a rarely executed instruction, and from
+    /// there by single-stepping. Returns `false` if it diverged from the recorded path.
     fn go_to(&self, pid: Pid, k: usize) -> bool {
         let (anchor, hits) = self.anchors[k];
         for hit in 0..hits {
@@ -732,15 +737,15 @@ impl Trace {
 /// `int3`.
 const BREAKPOINT: i64 = 0xcc;
 
-/// False if the operation had ended.
+/// Executes one instruction of the victim. Returns `false` if the operation has finished.
 fn step(pid: Pid) -> bool {
     loop {
         ptrace::step(pid, None).unwrap();
         match waitpid(pid, None).unwrap() {
             WaitStatus::Stopped(_, Signal::SIGTRAP) => return true,
             WaitStatus::Stopped(_, Signal::SIGUSR1) => return false,
-            // Someone outside holds everything up for a while: before the instruction, or after it,
-            // which is then seen where the victim arrives.
+            // An outside process has paused or resumed the test. If the instruction had already
+            // run, the check of the victim's final position detects that.
             WaitStatus::Stopped(_, Signal::SIGSTOP | Signal::SIGCONT) => {}
             other => panic!("{other:?}"),
         }
@@ -751,7 +756,8 @@ fn position(pid: Pid) -> u64 {
     ptrace::getregs(pid).unwrap().rip
 }
 
-/// Steps through an operation on every processor, each with a directory of its own.
+/// Single-steps through an operation, splitting the kills among all CPUs. Each CPU uses its own
+/// directory.
 fn run(operation: &'static Operation) {
     let cpus = cpus();
     let shares = cpus.len();
@@ -779,12 +785,14 @@ fn run(operation: &'static Operation) {
     assert!(faults.is_empty(), "{:#?}", &faults[..faults.len().min(20)]);
 }
 
-/// Returns the most kills in one operation. If it has more instructions, each run takes another sample.
+/// Returns the maximum number of kills per operation. If an operation has more instructions, each
+/// run takes a new random sample.
 fn kills_max() -> usize {
     std::env::var("MESHWORK_KILLS").map_or(sized(100, 3_000), |it| it.parse().unwrap())
 }
 
-/// Kills victims after every `shares`-th number of steps.
+/// Kills victims at this thread's share of the instructions: every `shares`-th one, starting at
+/// `share`.
 fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) -> Scene {
     pin_to(cpu);
     // Victims inherit this, so that their instructions are all at the same addresses.
@@ -799,7 +807,7 @@ fn step_through(operation: &Operation, share: usize, shares: usize, cpu: usize) 
         scene.boundaries += 1;
         let arrived = (0..TRIES).any(|_| scene.try_victim(operation, k, |pid| trace.go_to(pid, k)));
         if !arrived {
-            // What a victim leaves after `k` steps, whichever way it goes.
+            // Fall back to single-stepping `k` instructions, on whichever path the victim takes.
             scene.astray += 1;
             scene.try_victim(operation, k, |pid| (0..k).all(|_| step(pid)));
         }

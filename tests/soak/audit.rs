@@ -84,7 +84,8 @@ pub(crate) fn check(entries: &[Entry], stored: &[Account], length_s: u64) -> Vec
     let (mut at_carrier, mut ticks) = (None, BTreeSet::new());
     for (ms, event) in entries {
         match event {
-            // An interrupted call never leaves, so an overlap shows only when the earlier call does.
+            // An interrupted call never records its exit, so an overlap is detected only when the
+            // earlier call exits.
             Event::CarrierEntered(job) => at_carrier = Some(job),
             Event::CarrierLeft(job) if at_carrier != Some(job) => {
                 problems

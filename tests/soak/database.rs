@@ -26,7 +26,7 @@ pub(crate) fn store(address: &str) -> Store {
     if address == FILE { Store::sqlite(FILE) } else { Store::postgres(address).expect("a URL") }
 }
 
-/// Repeats a request through an outage.
+/// Retries a request until it succeeds, to ride out an outage.
 pub(crate) async fn persist<T, E: Display>(request: impl AsyncFn() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! The three node processes, and the deployments and faults that they meet.
+//! The three node processes, and their deployments and faults.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -15,12 +15,12 @@ use crate::ledger::{Event, measure};
 use crate::node::{LEASE, Setup};
 use crate::shop::Release;
 
-/// Shares no factor with the minute at which pruning and autovacuum repeat.
+/// The sampling interval. It is coprime with the 60 s period of pruning and autovacuum.
 const SAMPLE_EVERY: Duration = Duration::from_secs(13);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// Replaces the node in this place by one with a new name.
+    /// Replaces the node at this index with one that has a new name.
     Deploy(usize, Release),
     Kill {
         place: usize,
@@ -34,8 +34,8 @@ enum Fault {
 
 /// Returns the faults of one quarter of the run.
 ///
-/// Restarts would hide a leak, so node 0 is replaced only in the first quarter. The other quarters have the same
-/// faults as each other, which makes their figures comparable.
+/// Restarts would hide a leak, so node 0 is replaced only in the first quarter. The other quarters
+/// all have the same faults, which makes their figures comparable.
 fn plan(is_first: bool, length: Duration, rng: &mut Rng) -> Vec<Fault> {
     let roll = |release, first| (first..3).map(move |place| Fault::Deploy(place, release));
     if is_first {
@@ -93,7 +93,7 @@ impl Node {
         let field = |name| -> Option<f64> {
             status.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
         };
-        // The program's own pages are left out, because they would dwarf a leak.
+        // The executable's pages are excluded, because they would dwarf a leak.
         measure(format!("memory KiB of {node}"), field("RssAnon:")? + field("VmSwap:")?);
         measure(format!("threads of {node}"), field("Threads:")?);
         measure(

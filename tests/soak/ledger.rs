@@ -1,4 +1,4 @@
-//! The record of the outside world: a file to which every process appends, without meshwork.
+//! The ledger of external effects: a file to which every process appends, without using meshwork.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 /// Relative to the run's folder, which is the working directory of every process.
 const PATH: &str = "ledger";
 
-/// What the outside world does to an order, which decides its outcome.
+/// How the external services treat an order, which decides its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Fate {
     Smooth,
     /// The payment provider's first reply is lost.
     LostReply,
-    /// The receipt dies, and the operator retries it.
+    /// The receipt's job fails permanently, and the operator retries it.
     Bounced,
     /// The payment provider sends no webhook.
     Unconfirmed,
@@ -47,7 +47,7 @@ pub(crate) enum Action {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Event {
     Placed(Order),
-    /// A service applies all calls with the same idempotency `key` once.
+    /// A call to an external service, which deduplicates calls by their idempotency `key`.
     Called {
         order: Order,
         action: Action,

@@ -9,9 +9,11 @@ use crate::ledger::{Action, Entry, Event, Fate};
 const GROWTH_MAX: f64 = 1.2;
 /// Actors' messages are kept for 10 minutes, and pruning and autovacuum each take up to a minute more.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(12 * 60);
-/// A single table or index below this size changes by over 20 % with the timing of one vacuum.
+/// Smaller tables and indexes are not checked, because the timing of one vacuum changes their size
+/// by over 20 %.
 const SMALL_KIB: f64 = 256.0;
-/// A table with fewer rows changes by over 20 % with the backlog of one outage, or with the new node names.
+/// Tables with fewer rows are not checked, because one outage's backlog or the new node names
+/// change them by over 20 %.
 const FEW_ROWS: f64 = 100.0;
 
 type Quarters = [Vec<f64>; 4];
@@ -38,8 +40,9 @@ pub(crate) fn check(entries: &[Entry], began_ms: u64, quarter: Duration) -> Vec<
     };
     for (name, samples) in &series {
         if let Some(request) = name.strip_prefix("latency ") {
-            // The tail shows the outages. The median of a short request shows the machine's other work, whereas
-            // a cost that grows with the store's age also slows the fastest tenth.
+            // Check mainly the 10th percentile, which rises if a cost grows with the store's age.
+            // The tail reflects the outages, and the median of a short request reflects other load
+            // on the machine.
             let judged: &[usize] = match request {
                 "baseline" => &[],
                 "order" => &[10, 50],

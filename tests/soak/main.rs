@@ -57,7 +57,7 @@ fn soak(database: &Database) -> ExitCode {
     let rate = parameter("MESHWORK_SOAK_RATE", 0.25);
     let seed = parameter("MESHWORK_SOAK_SEED", 1);
     let (quarter, mut rng, address) = (length / 4, Rng::with_seed(seed), database.address());
-    // This may start a build, which must not fall into the run.
+    // This may start a build, so do it before the timed run.
     program::meshwork_path();
     let folder = meshwork_test_support::folder_in_memory().keep();
     env::set_current_dir(&folder).expect("the folder exists");

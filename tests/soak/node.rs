@@ -1,4 +1,4 @@
-//! A process of the shop: a node, and on one of them the visitors whose requests are timed.
+//! A node process of the shop. One of these also simulates the visitors whose requests are timed.
 
 use std::io;
 use std::sync::LazyLock;
@@ -55,7 +55,8 @@ pub(crate) async fn run(setup: Setup) {
     mesh.shutdown(mesh.drain_limit()).await;
 }
 
-/// Each request follows a pause, so that the operating system schedules all three alike.
+/// Times the three requests of one visit. Each follows a pause, so that the operating system
+/// schedules them alike.
 async fn visit(mesh: &Mesh, customer: u64) {
     timed("baseline", baseline()).await;
     timed("job", call(mesh, Enqueue::new(&Quote))).await;

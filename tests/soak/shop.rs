@@ -153,7 +153,8 @@ fn change_cart<A: Handles<CartEvent>, J: Job>(
         return Err(JobError::permanent("the timer of an empty cart fired"));
     }
     cx.delete();
-    // The flow has no unique key, which would hide a message that is applied twice.
+    // The flow deliberately has no unique key, because that would hide a message that is applied
+    // twice.
     orders.drain(..).try_for_each(|order| cx.send(Enqueue::new(&checkout(order))))
 }
 
@@ -190,7 +191,8 @@ async fn old_checkout(OldCheckout { order }: OldCheckout, cx: JobContext) -> Res
     let refund = Enqueue::new(&Refund(order)).limit(format!("refunds/{}", order.number));
     cx.compensate("refund", refund).await?;
     cx.step("pay", call(Action::Pay, order, &cx)).await?;
-    // No outage may decide an outcome, so that the audit knows which one to expect.
+    // A webhook that will come gets a long timeout, so that an outage cannot change the outcome
+    // that the audit expects.
     let patience = if order.fate == Fate::Unconfirmed { MINUTE / 12 } else { 60 * MINUTE };
     let webhook = cx.receive::<Confirmed>("webhook", patience).await?;
     webhook.ok_or_else(|| JobError::permanent("planned: the payment was not confirmed"))?;
@@ -223,7 +225,7 @@ async fn refund(Refund(order): Refund, cx: JobContext) -> Result<(), JobError> {
     call(Action::Refund, order, &cx).await
 }
 
-/// The reply is the number of visits.
+/// A message to an account. The reply is the number of visits.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum AccountEvent {
     Purchase(Order),

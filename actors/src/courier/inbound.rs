@@ -30,7 +30,7 @@ pub struct Inbound {
     pub(super) peer: Sender,
     pub(super) table: Arc<ArcSwap<MemberTable>>,
     pub(super) services: Arc<Services>,
-    /// The losses of payloads for the peer. It is closed when a newer stream replaces this one.
+    /// Signals that payloads for the peer were lost. Closed when a newer stream replaces this one.
     pub(super) losses: mpsc::Receiver<()>,
 }
 

@@ -31,13 +31,13 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Returns the payloads that do not fit.
+    /// Queues the payloads, and returns those that do not fit.
     pub(super) fn push(&self, service: Service, payloads: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         self.wake_writer.notify_one();
         self.outbox.borrow_mut().push(service, payloads)
     }
 
-    /// Returns whether any payload may have left.
+    /// Returns whether any payload may have been sent.
     pub(super) fn has_sent(&self) -> bool {
         self.has_sent.get()
     }
@@ -68,14 +68,16 @@ struct Session {
 }
 
 impl Session {
-    /// Returns the time since the opening, by the runtime's clock like the stream's other timeouts.
+    /// Returns the time since the connection opened. Uses the runtime's clock, as the stream's
+    /// other timeouts do.
     fn now(&self) -> Instant {
         Instant::ZERO + self.opened_at.elapsed()
     }
 }
 
 impl Outbound {
-    /// Sends the queue until it falls idle. Without an error, the peer has received everything.
+    /// Sends queued payloads until the stream becomes idle. `Ok` means that the peer has received
+    /// them all.
     pub(super) async fn run(self) -> Result<(), LinkError> {
         while !self.queue.is_empty() {
             let mut channel = self.endpoint.dial_member(&*self.connector, &self.peer).await?;

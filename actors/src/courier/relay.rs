@@ -1,4 +1,4 @@
-//! `Relay` carries hints and the traffic of applications through the store, to unlinked nodes and clients.
+//! `Relay` carries hints and application traffic through the store, to unlinked nodes and clients.
 //!
 //! It owns a [`StoreRoute`]. It receives [`RelayHint`] from the job actors, [`Dispatch`] from the courier,
 //! and the store's notifications. It sends [`Relayed`] to the gossip socket, [`Watched`] to the result
@@ -23,7 +23,7 @@ use crate::runtime::identity::Identity;
 use crate::store::messages::{AskStore, Call};
 use crate::transport::messages::{Dispatch, Parcels, Unsent, UnsentCause};
 
-/// What the relay sends to.
+/// The recipients of the relay's messages.
 pub struct Recipients {
     /// The store.
     pub notify: Recipient<Call<SendHints>>,
@@ -37,7 +37,7 @@ pub struct Recipients {
     pub services: Services,
 }
 
-/// The actor.
+/// The actor that carries hints and parcels through the store.
 pub struct Relay {
     driver: Driver<StoreRoute>,
     identity: Arc<Identity>,
@@ -96,7 +96,7 @@ impl Carrier for Relay {
                     relay.input(Input::Swapped(swapped), ctx);
                 }));
             }
-            // Polling makes up for a hint that finds a full mailbox.
+            // A hint is dropped if the actix mailbox is full. Polling makes up for the loss.
             Effect::Body(from, body) => {
                 drop(self.recipients.relayed.try_send(Relayed { from, body }));
             }
@@ -139,7 +139,7 @@ impl StreamHandler<Notice> for Relay {
         }
     }
 
-    /// The store closes before the node stops its actors.
+    /// Keeps the actor running, because the store closes before the node stops its actors.
     fn finished(&mut self, _: &mut Self::Context) {}
 }
 

@@ -8,7 +8,8 @@ use meshwork_protocol::wire::parcel::Service;
 
 use crate::transport::messages::{LinkLost, Parcels, Unsent};
 
-/// The recipients of one service. Without the last, unsent payloads are reported as lost.
+/// The recipients of one service. If it has no [`Unsent`] recipient, unsent payloads are reported
+/// as lost.
 pub type ServiceRecipients = (Recipient<Parcels>, Recipient<LinkLost>, Option<Recipient<Unsent>>);
 
 /// The recipients of each service of this node.

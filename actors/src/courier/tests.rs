@@ -22,7 +22,8 @@ use crate::transport::messages::{LinkLost, Parcels};
 /// A payload that the service never finishes handling.
 const STALL: &[u8] = b"stall";
 
-/// Passes on each payload, a summary of unsent ones, and `None` for a loss.
+/// A service that forwards each payload to the test. It sends a summary for unsent payloads, and
+/// `None` for a loss.
 struct Sink(mpsc::UnboundedSender<Option<Vec<u8>>>);
 
 impl Actor for Sink {
@@ -151,7 +152,7 @@ async fn round_trips_keep_one_connection_in_each_direction() {
     assert_eq!((a.dials(), b.dials()), (1, 1));
 }
 
-/// Stops the runtime's clock until the result is dropped, or else for five minutes.
+/// Stops the runtime's clock until the returned guard is dropped, for at most five minutes.
 fn stop_clock() -> std::sync::mpsc::Sender<()> {
     let (guard, dropped) = std::sync::mpsc::channel();
     tokio::time::pause();
@@ -194,7 +195,7 @@ async fn every_kind_of_loss_is_reported() {
             a.send("b", &vec![0; 3 * PARCEL_FRAME_BYTES]);
             a.send("b", &vec![0; 3 * PARCEL_FRAME_BYTES]);
         },
-        // Only the way back is broken.
+        // Only the return path is broken.
         |a, b| {
             b.knows(Member { steal: b.me.steal, ..a.me.clone() });
             b.send("a", &[1]);

@@ -1,4 +1,4 @@
-//! `ActorHost` decides the turns of the node's durable actors, by driving a [`Host`].
+//! `ActorHost` schedules the turns of the node's durable actors, by driving a [`Host`].
 //!
 //! It owns their mailboxes, their committed records and the callers that wait on this node. If it dies,
 //! the node stops.
@@ -58,22 +58,23 @@ use crate::transport::messages::{Dispatch, LinkLost, Parcels};
 #[rtype(result = "()")]
 struct Responded(Response);
 
-/// Follows the messages that were in the mailbox, so that their effects are batched.
+/// Dispatches the pending effects. It queues behind the messages already in the actix mailbox, so
+/// their effects are batched.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Flush;
 
 /// One `ActorShard`.
 pub struct Shard {
-    /// Takes turns.
+    /// Receives the turns to run.
     pub run: Recipient<RunTurns>,
-    /// Takes the questions of peers.
+    /// Receives peers' requests to check whether a record is readable.
     pub inspect: Recipient<InspectRecord>,
-    /// Shows whether a handler blocks its thread.
+    /// Shows whether a handler blocks the shard's thread.
     pub polling: Arc<Polling>,
 }
 
-/// What the host sends to.
+/// The recipients of the host's messages.
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
@@ -91,28 +92,28 @@ pub struct Recipients {
     pub failed: Recipient<RequestFailed>,
 }
 
-/// What the host is built with.
+/// The dependencies and settings of an [`ActorHost`].
 pub struct Setup {
     /// The node and its lease.
     pub identity: Arc<Identity>,
     /// The node's counters.
     pub metrics: Arc<Metrics>,
-    /// The attempts of messages that do not say how many, by handler.
+    /// The default attempt limit of each handler's messages.
     pub max_attempts: BTreeMap<HandlerName, u32>,
 }
 
-/// The actor.
+/// The actor that hosts the node's durable actors.
 pub struct ActorHost {
     driver: Driver<Host>,
     setup: Setup,
     callers: HashMap<u64, (oneshot::Sender<Reply>, Option<oneshot::Receiver<()>>)>,
     last_caller: u64,
-    /// Drops and cancels each running task.
+    /// The handles that abort and cancel each running task.
     tasks: HashMap<u64, (AbortHandle, watch::Sender<bool>)>,
     alive: Alive,
     idle_waiters: Vec<oneshot::Sender<()>>,
     is_flush_sent: bool,
-    // The messages of the current dispatch.
+    // The outgoing messages, batched until the current dispatch ends.
     turns: BTreeMap<usize, Vec<NewTurn>>,
     payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     nudges: Vec<(NodeId, Nudge)>,
@@ -140,7 +141,8 @@ impl ActorHost {
         }
     }
 
-    /// Gives the machine inputs, and carries their effects after the messages that are already waiting.
+    /// Feeds inputs to the state machine, and defers their effects until the already queued actix
+    /// messages have been handled.
     fn gather(&mut self, inputs: impl IntoIterator<Item = Input>, ctx: &FairContext<Self>) {
         self.refresh();
         let now = self.driver.now();

@@ -25,7 +25,7 @@ use crate::runtime::identity::Identity;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 
-/// What a shard is built with.
+/// The dependencies and settings of an [`ActorShard`].
 pub struct Setup {
     /// The number of the node's shards.
     pub shards: usize,
@@ -33,21 +33,21 @@ pub struct Setup {
     pub identity: Arc<Identity>,
     /// The node's counters.
     pub metrics: Arc<Metrics>,
-    /// Shows other threads whether a handler blocks this one.
+    /// Lets other threads detect that a handler blocks this thread.
     pub polling: Arc<Polling>,
     /// The weights of tenants.
     pub tenants: Arc<Tenants>,
-    /// The handlers.
+    /// Runs the handlers.
     pub stage: Stage,
 }
 
-/// The actor.
+/// The actor that runs turns on one thread.
 pub struct ActorShard {
     executor: FairExecutor,
     shared: Rc<Shared>,
 }
 
-/// What the turns of a shard share.
+/// The state shared by all turns of a shard.
 struct Shared {
     setup: Setup,
     actors: RefCell<Cache<Decoded>>,
@@ -86,7 +86,7 @@ impl Shared {
         }
         self.unreported.borrow_mut().push((number, ran));
         if self.unreported.borrow().len() == 1 {
-            // This runs after the other turns that are ready, so that they share a message.
+            // The spawned task runs after the other ready turns, so one message reports them all.
             actix_rt::spawn(async move { self.host.do_send(TurnsRan(self.unreported.take())) });
         }
     }

@@ -9,9 +9,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::request::enqueue::UntypedEnqueue;
 
-/// Asks `ActorHost` for the result of a message. The call goes on if the receiver is dropped.
+/// Sends a message to a durable actor through `ActorHost`, and requests the result. The call
+/// continues if the reply's receiver is dropped.
 ///
-/// The last field is set for a handler or a singleton, which drops its sender when it stops waiting.
+/// The last field is set if the caller is a handler or a singleton. Such a caller drops the
+/// matching sender when it stops waiting.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CallActor(
@@ -25,7 +27,7 @@ pub struct CallActor(
 #[rtype(result = "()")]
 pub struct RunTurns(pub Vec<NewTurn>);
 
-/// A turn, and the means by which `ActorHost` stops it.
+/// A turn, with the handles that let `ActorHost` stop it.
 pub struct NewTurn {
     pub(super) task: Task,
     pub(super) cancelled: watch::Receiver<bool>,

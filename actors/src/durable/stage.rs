@@ -23,21 +23,22 @@ use crate::runtime::clock::Clock;
 use crate::runtime::traces;
 
 tokio::task_local! {
-    /// The actor whose message the current task handles. This takes it past the middleware.
+    /// The actor whose message the current task handles. It is task-local so that it reaches the
+    /// handler without passing through the middleware.
     pub static DESK: RefCell<Desk>;
 }
 
 /// The types of a node's durable actors, by name.
 pub type Codecs = BTreeMap<Arc<str>, Arc<dyn Codec>>;
 
-/// What it takes to run turns.
+/// The codecs, handlers and settings needed to run turns.
 #[derive(Clone)]
 pub struct Stage {
-    /// The node, as handlers see it.
+    /// The node id that handlers see.
     pub node: NodeId,
     /// The types of the actors.
     pub codecs: Arc<Codecs>,
-    /// The handlers of their messages, among others.
+    /// All handlers of the node, including those of the actors' messages.
     pub handlers: Arc<Handlers>,
     /// The hooks of each attempt.
     pub hooks: Hooks,
@@ -48,7 +49,8 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Runs a turn, and returns its end and the actor to cache. `cancelled` is for the first message.
+    /// Runs a turn, and returns its outcome and the actor to cache. `cancelled` applies only to the
+    /// first message.
     pub async fn run(
         &self,
         task: Task,

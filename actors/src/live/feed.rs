@@ -1,4 +1,5 @@
-//! The backlog that the hub shares with the subscribers of one subject, on whichever threads they run.
+//! The backlog that the hub shares with the subscribers of one subject, which may run on any
+//! thread.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -69,10 +70,10 @@ impl Item {
     }
 }
 
-/// A subscriber's place in a [`Feed`].
+/// A subscriber's position in a [`Feed`].
 pub(super) struct Place {
     cursor: Cursor<Slot>,
-    /// The index of its waker.
+    /// The index of the subscriber's waker.
     index: usize,
 }
 

@@ -1,4 +1,5 @@
-//! [`Live`], through which any thread publishes and subscribes, and the queue from it to `LiveHub`.
+//! The [`Live`] handle, which lets any thread publish and subscribe, and its command queue to
+//! `LiveHub`.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
@@ -27,7 +28,7 @@ use crate::runtime::subscribers::Delivery;
 /// A task has 128 units of tokio's budget, so a subscriber yields within 1,024 events.
 const EVENTS_PER_UNIT: usize = 8;
 
-/// A request to the hub. Each holds a permit or returns one, which bounds their queue.
+/// A request to the hub. Each command holds or releases a share of a quota, which bounds the queue.
 pub(super) enum Command {
     Subscribe(Subject, Arc<Feed>, Room),
     Unsubscribe(Subject),
@@ -132,7 +133,7 @@ impl Live {
         if self.0.commands.is_closed() { Err(LiveError::Stopped) } else { subject.check() }
     }
 
-    /// Checks a topic's message, and returns the room that it needs.
+    /// Validates a topic's message, and returns the queue space that it needs, in bytes.
     fn weigh(&self, topic: &Subject, message: &Payload) -> Result<u32, LiveError> {
         self.check(topic)?;
         if message.0.len() > MESSAGE_BYTES_MAX {
@@ -164,7 +165,8 @@ impl Live {
     pub async fn publish(&self, topic: &Subject, message: Payload) -> Result<(), LiveError> {
         let bytes = self.weigh(topic, &message)?;
         if self.may_discard(topic) {
-            // A loop of calls must not hold its thread.
+            // Yield occasionally, so that a caller that publishes in a loop does not block its
+            // thread.
             coop::consume_budget().await;
             return Ok(());
         }
@@ -193,7 +195,7 @@ impl Live {
 
     /// Announces a commit, if `subject` has subscribers.
     ///
-    /// An announcement that finds no room is dropped, so its subscribers must also poll the store.
+    /// The announcement is dropped if the queue is full, so subscribers must also poll the store.
     pub fn announce(&self, subject: &Subject, encode: impl FnOnce() -> Vec<u8>) {
         if !self.is_wanted(subject) {
             return;
@@ -263,7 +265,7 @@ impl Commands {
     }
 }
 
-/// The commands that were waiting together, whose messages share frames.
+/// Commands that were dequeued together. Their messages share frames.
 pub(super) struct CommandBatch(pub(super) Vec<Command>);
 
 impl Drop for Commands {
@@ -288,7 +290,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Lends the next event of the current batch, if any, which saves the lock and the reference count.
+    /// Borrows the next event of the current batch, if any. This avoids taking the lock and
+    /// changing the reference count.
     #[inline]
     pub fn poll_lend(&mut self, task: &mut Context<'_>) -> Poll<Option<&Item>> {
         let Some(event) = &mut self.event else { return Poll::Ready(None) };

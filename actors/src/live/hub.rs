@@ -1,4 +1,4 @@
-//! `LiveHub` connects the publishers and subscribers of this process to those of the others.
+//! `LiveHub` connects this process's publishers and subscribers to those of other processes.
 //!
 //! It owns a [`Hub`], and writes to the subscribers' backlogs. It receives the commands of [`Live`], and
 //! [`Parcels`], [`Unsent`] and [`LinkLost`] from the courier and the relay. It sends [`Dispatch`] to the
@@ -31,7 +31,7 @@ use crate::transport::messages::{Dispatch, LinkLost, Parcels, Unsent};
 /// Lists the other live nodes.
 pub type FindPeers = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeMap<NodeId, Generation>>>;
 
-/// What the hub sends to.
+/// The recipients of the hub's messages.
 pub struct Recipients {
     /// `Courier`, or a client's route through the store.
     pub dispatch: Recipient<Dispatch>,
@@ -39,7 +39,7 @@ pub struct Recipients {
     pub read: Recipient<Call<ReadActors>>,
 }
 
-/// The actor.
+/// The actor that connects publishers and subscribers.
 pub struct LiveHub {
     driver: Driver<Hub>,
     live: Live,
@@ -49,7 +49,7 @@ pub struct LiveHub {
     last_forward: u64,
     /// The caller of [`Live::close`].
     closer: Option<oneshot::Sender<()>>,
-    /// The frames of the current dispatch.
+    /// The outgoing frames, batched until the current dispatch ends.
     payloads: BTreeMap<NodeId, Vec<Vec<u8>>>,
     find_peers: FindPeers,
     recipients: Recipients,

@@ -1,4 +1,4 @@
-//! A limit that each tenant has to itself, within a larger one for the process.
+//! A per-tenant limit within a larger limit for the whole process.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use meshwork_protocol::live::limits::TENANT_SHARES;
 use meshwork_protocol::live::subject::Subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A part of a [`Quota`], which is returned on drop.
+/// A reserved part of a [`Quota`], released on drop.
 pub(super) type Room = [OwnedSemaphorePermit; 2];
 
 pub(super) struct Quota {
@@ -43,7 +43,7 @@ impl Quota {
         Some([own, self.all.clone().try_acquire_many_owned(amount).ok()?])
     }
 
-    /// Waits for room, in the order of the calls.
+    /// Waits until `amount` is available, and reserves it. Callers are served in FIFO order.
     pub(super) async fn take(&self, subject: &Subject, amount: u32) -> Option<Room> {
         let own = self.share(subject).acquire_many_owned(amount).await.ok()?;
         Some([own, self.all.clone().acquire_many_owned(amount).await.ok()?])

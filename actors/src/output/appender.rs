@@ -1,4 +1,5 @@
-//! Stores the output of all attempts of a node, in one request at a time, and then announces it.
+//! Stores the output of all attempts on a node, one request at a time, and announces each stored
+//! chunk.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,7 @@ use super::news::News;
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 
-/// The handle to a node's writing task, which ends with the last handle.
+/// A handle to the node's writer task. The task ends when the last handle is dropped.
 #[derive(Clone)]
 pub struct Appender {
     /// An attempt is in the queue at most once.
@@ -34,7 +35,7 @@ impl Appender {
         (Self { queue, hurry: hurry.clone() }, write(store, live, queued, hurry))
     }
 
-    /// Begins the output of an attempt.
+    /// Opens the output of an attempt.
     pub fn open(&self, claim: Claim, writer: Writer) -> Arc<AttemptOutput> {
         let state =
             Mutex::new(State { writer, is_queued: false, waiters: Vec::new(), failure: None });
@@ -62,7 +63,7 @@ impl AttemptOutput {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls the writer, and queues the entries that this adds.
+    /// Applies `change` to the writer, and queues any new entries for storing.
     pub fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Writer) -> T) -> T {
         let mut state = self.state();
         let returned = change(&mut state.writer);
@@ -73,7 +74,8 @@ impl AttemptOutput {
         returned
     }
 
-    /// Requests a write at once, if one is needed. Call [`check`](Self::check) when the channel has closed.
+    /// Requests an immediate write, if one is needed. Call [`check`](Self::check) once the returned
+    /// channel has closed.
     pub fn request_flush(&self) -> Option<oneshot::Receiver<()>> {
         let mut state = self.state();
         let unstored = state.writer.unstored();
@@ -89,7 +91,7 @@ impl AttemptOutput {
     /// Checks that the output can still be stored.
     ///
     /// # Errors
-    /// Fails once the attempt has lost its job or its store.
+    /// Fails if the attempt no longer owns its job, or the store has stopped.
     pub fn check(&self) -> Result<(), String> {
         self.state().failure.clone().map_or(Ok(()), Err)
     }
@@ -105,7 +107,8 @@ impl AttemptOutput {
         self.check()
     }
 
-    /// Stores the rest after the handler has ended. If that fails, the attempt's end cannot be stored either.
+    /// Stores the remaining output after the handler has finished. Errors are ignored, because the
+    /// attempt's result then cannot be stored either.
     pub async fn finish(self: &Arc<Self>, has_succeeded: bool) {
         if has_succeeded {
             self.change(Writer::succeed);
@@ -132,7 +135,8 @@ impl AttemptOutput {
     }
 }
 
-/// An attempt with unstored entries. Dropping it fails them, so that no handler outwaits the task.
+/// An attempt with unstored entries. Dropping this fails the output, so that no handler keeps
+/// waiting after the writer task has ended.
 struct Queued(Option<Arc<AttemptOutput>>);
 
 impl Drop for Queued {
@@ -172,7 +176,7 @@ async fn write(
     }
 }
 
-/// Returns one chunk for each of the first attempts.
+/// Builds a request with one chunk per queued attempt, in queue order, up to the size limit.
 fn next_request(due: &VecDeque<Queued>) -> AppendOutput {
     let (mut chunks, mut bytes) = (Vec::new(), 0);
     for output in due.iter().flat_map(|it| &it.0) {

@@ -1,4 +1,5 @@
-//! The announcements about a job. They only save time: a follower that misses one reads the store.
+//! Announcements of a job's changes. They only reduce latency: a follower that misses one reads the
+//! store.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::live::subject::Subject;
@@ -17,7 +18,7 @@ pub enum News<'a> {
 }
 
 impl<'a> News<'a> {
-    /// Sends this to the job's followers, if there are any.
+    /// Sends the announcement to the job's followers, if there are any.
     pub fn announce(self, live: &Live, job: JobId) {
         if live.is_idle() {
             return;
@@ -30,7 +31,8 @@ impl<'a> News<'a> {
         live.announce(&Subject::output(job), || parts.concat().into_bytes());
     }
 
-    /// Decodes an announcement. One of an unknown kind makes the follower read the store.
+    /// Decodes an announcement. An unknown kind decodes as `Changed`, which makes the follower read
+    /// the store.
     pub fn decode(bytes: &'a [u8]) -> Self {
         match str::from_utf8(bytes).ok().and_then(|text| text.split_at_checked(1)) {
             Some(("c", body)) => Self::Chunk(body),

@@ -16,13 +16,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::store::messages::StoreHandle;
 
-/// What a poll has found.
+/// The result of polling one job.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Polled {
     /// `None` if the store has no such job.
     pub row: Option<JobRow>,
-    /// The end of the output. It is read after the row, so it covers all items before an outcome.
-    /// It is `None` if the job was deleted by then.
+    /// The end offset of the output, or `None` if the job was deleted. It is read after the row, so
+    /// if the row has an outcome, the offset covers all items.
     pub end: Option<u64>,
 }
 
@@ -35,10 +35,11 @@ enum Command {
     Read(ReadOutput, oneshot::Sender<StoreResult<Vec<Chunk>>>),
 }
 
-/// The handle to the reading task, which ends with the last handle or with the store.
+/// A handle to the polling task. The task ends when the last handle is dropped or the store stops.
 ///
-/// A follower awaits the answer to each command, so the queue has one per follower at most. A bounded
-/// channel would let followers that are not polled keep the places of the others.
+/// A follower awaits the reply to each command, so the queue holds at most one command per
+/// follower. With a bounded channel, followers that are not being polled could hold capacity that
+/// the others need.
 #[derive(Clone)]
 pub struct Poller(mpsc::UnboundedSender<Command>);
 
@@ -56,7 +57,8 @@ impl Poller {
         Self(sender)
     }
 
-    /// Polls a job at once, and then for as long as the receiver exists. Only its changes are meaningful.
+    /// Polls a job immediately, and then for as long as the receiver exists. Ignore the receiver's
+    /// initial value, and wait for changes.
     ///
     /// # Errors
     /// Fails if the store has stopped.
@@ -167,8 +169,9 @@ impl Task {
         Ok(())
     }
 
-    /// Sends the result of a job's last poll again. A follower waits for the next result before it
-    /// gives up on an announcement, and a slow one can begin that wait after the job has become idle.
+    /// Resends the result of a job's last poll. A follower waits for the next result before it
+    /// gives up on an announcement, and a slow follower may start waiting after the job has become
+    /// idle.
     fn repeat_result(&self, job: JobId) {
         if let Some(polls) = self.jobs.get(&job) {
             polls.send_modify(|_| {});
@@ -202,7 +205,7 @@ impl Task {
     }
 }
 
-/// Turns an error into `None`, unless the store has ended.
+/// Converts an error into `None`, unless the store has stopped or is gone.
 fn unless_fatal<T>(result: StoreResult<T>) -> StoreResult<Option<T>> {
     match result {
         Err(error @ (StoreError::Stopped | StoreError::Gone(_))) => Err(error),

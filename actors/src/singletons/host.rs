@@ -1,7 +1,7 @@
 //! The task that drives one singleton's [`Candidate`] and polls its actor, on a handlers' arbiter.
 //!
-//! The actor is polled only while the lease in its record is valid, and other nodes take over only
-//! after that lease has ended.
+//! The actor is polled only while the lease named in the singleton's record is valid. Other nodes
+//! take over only after that lease has ended.
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::singletons::instance::Instance;
 use crate::singletons::messages::Incoming;
 use crate::store::messages::{AskStore, Call};
 
-/// The store, by what a host requests of it.
+/// One store recipient for each type of request that a singleton's host sends.
 #[derive(Clone)]
 pub struct StoreRecipients {
     /// Reads the record.
@@ -49,7 +49,7 @@ pub struct Host {
     pub name: String,
     /// Creates the actor from its fencing token.
     pub create: Box<dyn Fn(u64) -> Box<dyn Instance> + Send>,
-    /// The settings of its candidate.
+    /// The settings of the singleton's [`Candidate`].
     pub config: Config,
     /// This node's lease.
     pub identity: Arc<Identity>,
@@ -59,7 +59,7 @@ pub struct Host {
     pub shutdown: watch::Receiver<Option<Instant>>,
 }
 
-/// One start of the actor.
+/// One run of the actor, from its start to its stop.
 struct Run {
     generation: Generation,
     token: u64,
@@ -101,8 +101,9 @@ impl Host {
                     Effect::Done => break 'compete,
                 }
             }
-            // A busy actor uses up the task's cooperative budget, so the branches after it ignore the
-            // budget. Charging each round instead keeps a flood of calls from holding the thread.
+            // A busy actor exhausts the task's cooperative budget, so the later `select!` branches
+            // ignore the budget. Each iteration is charged here instead, so that a flood of calls
+            // cannot block the thread.
             consume_budget().await;
             let check_at = run.as_ref().map(|_| Clock.now() + LEASE_CHECK_EVERY);
             let wake_at = check_at.or(candidate.poll_timeout());
@@ -141,7 +142,8 @@ impl Host {
         }
     }
 
-    /// Completes when the run is over, with the reason if the actor has ended it.
+    /// Polls the actor until its run is over. Returns the reason if the actor panicked or stopped
+    /// by itself.
     fn poll_actor(
         &self,
         run: Option<&mut Run>,
@@ -174,7 +176,8 @@ impl Host {
         run.actor.insert(guarded(|| (self.create)(token))?).poll(cx)
     }
 
-    /// Ignores the errors of the store, which the lease keeper reports.
+    /// Reads the singleton's record and its holder's lease. Ignores store errors, which the lease
+    /// keeper reports.
     async fn read(&self) -> Option<(State, Reading)> {
         let (state, _) =
             self.store.read.call(ReadTurn::state(Holder::key(&self.name))).await.ok()?;
@@ -205,7 +208,8 @@ impl Host {
     }
 }
 
-/// Passes a request to the actor, or refuses it. Only a router that has stopped misses the reply.
+/// Passes a request to the actor, or rejects it. Sending the reply fails only if the router has
+/// stopped.
 fn accept((request, router): Incoming, actor: Option<&dyn Instance>, replies: &Replies) {
     match actor {
         None => drop(router.send(Reply::NotHere)),
@@ -217,7 +221,8 @@ fn accept((request, router): Incoming, actor: Option<&dyn Instance>, replies: &R
                 let is_late = reply.is_err();
                 drop(router.send(reply.unwrap_or(Reply::TimedOut)));
                 if is_late {
-                    // The actor still holds the message, and only `replies` bounds its mailbox.
+                    // Keep the entry in `replies` while the actor holds the message, because
+                    // nothing else bounds the actor's inbox.
                     call.await;
                 }
             }));

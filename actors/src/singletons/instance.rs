@@ -1,4 +1,4 @@
-//! One start of a singleton's actor, with its panics contained.
+//! One running instance of a singleton's actor, whose panics are caught.
 //!
 //! A panic during the unwinding of another aborts the process. Polling the actor, its `stopping` and
 //! `stopped`, and its destructor therefore each run under a guard of their own.
@@ -20,16 +20,17 @@ use tokio::sync::oneshot;
 
 use crate::runtime::guard::{Guarded, drop_guarded, guarded};
 
-/// A decoded message, and its encoded reply once the actor has handled it.
+/// A decoded message, and a future of its encoded reply.
 pub type Letter<A> = (Envelope<A>, LocalBoxFuture<'static, Reply>);
 
 /// Decodes a message, or returns the reason why it is invalid.
 pub type Forward<A> = fn(&str) -> Result<Letter<A>, String>;
 
-/// The calls that the actor has not seen, each with a channel to report that it has. The host bounds them.
+/// The calls not yet delivered to the actor, each with a channel that confirms its delivery. The
+/// host bounds their number.
 type Inbox<A> = Rc<RefCell<VecDeque<(Envelope<A>, oneshot::Sender<()>)>>>;
 
-/// Passes calls to the actor whenever it is polled and takes messages.
+/// Delivers queued calls on each poll, unless the actor is blocked in `Context::wait`.
 struct InboxReader<A: Actor>(Inbox<A>);
 
 impl<A: Actor<Context = Context<A>>> ActorFuture<A> for InboxReader<A> {
@@ -62,7 +63,7 @@ pub trait Instance {
     fn call(&self, request: Request) -> LocalBoxFuture<'static, Reply>;
 }
 
-/// Wraps an actor that accepts the messages of these names.
+/// Wraps an actor. `messages` has a decoder for each message name that the actor accepts.
 pub fn instance<A: Actor<Context = Context<A>>>(
     actor: A,
     messages: BTreeMap<&'static str, Forward<A>>,

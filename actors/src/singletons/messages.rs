@@ -5,7 +5,7 @@ use meshwork_protocol::durable::singleton::calls::SingletonError;
 use meshwork_protocol::durable::singleton::wire::{Reply, Request};
 use tokio::sync::oneshot;
 
-/// Takes the JSON of a call's reply.
+/// The channel on which a caller receives its reply, as JSON.
 pub type Caller = oneshot::Sender<Result<String, SingletonError>>;
 
 /// Calls a singleton on any node.

@@ -1,4 +1,4 @@
-//! Keeps what a node knows of its recently used actors in bounded memory.
+//! A bounded cache of data about a node's recently used actors.
 
 use std::collections::HashMap;
 
@@ -6,8 +6,9 @@ use crate::store::limits::{CACHED_BYTES_MAX, CACHED_IDLE, CACHED_STATES_MAX};
 use crate::store::turns::StateKey;
 use crate::time::Instant;
 
-/// Two generations of values, each with its size. When the young one is full or has reached its age, it
-/// replaces the old one. A turn takes its entry out, so an eviction never affects a busy actor.
+/// A cache with a young and an old generation of values. When the young generation is full or
+/// reaches its maximum age, it replaces the old one. A turn removes its actor's entry, so eviction
+/// never affects a busy actor.
 #[derive(Debug)]
 pub struct Cache<T> {
     young: HashMap<StateKey, (T, usize)>,
@@ -30,7 +31,7 @@ impl<T> Cache<T> {
         young.or_else(|| self.old.remove(key)).map(|(value, _)| value)
     }
 
-    /// Keeps a value that has `bytes` as JSON.
+    /// Inserts a value. `bytes` is its size as JSON.
     pub fn put(&mut self, now: Instant, key: StateKey, value: T, bytes: usize) {
         self.take(&key);
         self.evict(now);
@@ -38,13 +39,14 @@ impl<T> Cache<T> {
         self.young.insert(key, (value, bytes));
     }
 
-    /// Drops the old generation if the young one is full or has reached its age.
+    /// Drops the old generation if the young one is full or has reached its maximum age.
     pub fn evict(&mut self, now: Instant) {
         let is_full = self.young.len() * self.parts >= CACHED_STATES_MAX / 2
             || self.young_bytes * self.parts >= CACHED_BYTES_MAX / 2;
         if is_full || now >= self.young_since + CACHED_IDLE {
             std::mem::swap(&mut self.old, &mut self.young);
-            // A table that grew again in every generation would fragment the heap.
+            // Reuse the allocation. Regrowing the table in every generation would fragment the
+            // heap.
             self.young.clear();
             self.young.shrink_to(self.old.len());
             (self.young_bytes, self.young_since) = (0, now);

@@ -1,6 +1,7 @@
-//! Detects that all places of a mesh-wide limit are held by jobs whose calls to actors need such a place.
+//! Detects a deadlock on a mesh-wide limit: every permit is held by a job that awaits an actor
+//! call, and those calls need a permit too.
 //!
-//! Those jobs can be on several nodes, so each adds its call to a record of the limit in the store.
+//! The jobs can be on several nodes, so each job adds its call to a per-limit record in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::store::JobRow;
 use crate::store::mesh_limits::{LimitScope, LimitStatus, LimitTarget};
 use crate::store::turns::{State, StateKey};
 
-/// Returns each name whose concurrency limit applies to both jobs and may be reached, with that limit.
+/// Returns the concurrency limits that apply to both jobs and may be exhausted, each with its
+/// number of permits.
 pub fn shared_limits(
     limits: &[LimitStatus],
     caller: &JobSpec,
@@ -31,7 +33,7 @@ pub fn shared_limits(
     LimitScope::ALL.into_iter().filter_map(shared).collect()
 }
 
-/// Returns the pause before the next check of `caller`, given the `last` one.
+/// Returns the delay before the next deadlock check of `caller`, given the `last` delay.
 pub fn next_pause(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> Duration {
     let is_limited = limits.iter().any(|it| {
         it.limit.concurrency.is_some()
@@ -40,25 +42,27 @@ pub fn next_pause(limits: &[LimitStatus], caller: &JobSpec, last: Duration) -> D
     if is_limited { DEADLOCK_CHECK_EVERY } else { (last * 2).min(DEADLOCK_CHECK_EVERY_MAX) }
 }
 
-/// An attempt that awaits a message.
+/// An attempt that awaits the result of an actor's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WaitingCall {
-    /// The job that calls.
+    /// The calling job.
     pub caller: JobId,
-    /// The number of its attempt.
+    /// The caller's attempt number.
     pub attempt: u32,
     /// The message.
     pub message: JobId,
 }
 
-/// The calls that wait for one name's limit, while their callers hold a place of it.
+/// The calls that wait for a permit of one limit, while their callers hold permits of the same
+/// limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct WaitingCalls {
     calls: BTreeSet<WaitingCall>,
 }
 
 impl WaitingCalls {
-    /// Returns the key of the record. The space keeps it apart from the addresses of actors.
+    /// Returns the key of the record. The space in the key prevents collisions with actors'
+    /// addresses.
     pub fn key(name: &LimitTarget) -> StateKey {
         StateKey { tenant: Tenant::default_tenant(), key: format!("callers {name}").into() }
     }
@@ -91,19 +95,19 @@ impl WaitingCalls {
         self.calls.iter().flat_map(|it| [it.caller, it.message]).collect()
     }
 
-    /// Keeps the calls whose attempt still runs, and whose message still needs a place.
+    /// Keeps the calls whose attempt is still running, and whose message still needs a permit.
     pub fn confirm(&mut self, rows: &[JobRow]) {
         use JobState::{Failed, Queued, Running, Scheduled};
 
         let jobs: BTreeMap<_, _> = rows.iter().map(|it| (it.id, (it.state, it.attempts))).collect();
         self.calls.retain(|it| {
-            // A step can reset the count during an attempt.
+            // `<=`, because a step can reset the attempt count during an attempt.
             matches!(jobs.get(&it.caller), Some((Running, attempts)) if *attempts <= it.attempt)
                 && matches!(jobs.get(&it.message), Some((Scheduled | Queued | Failed, _)))
         });
     }
 
-    /// Returns `true` if the confirmed callers hold all `places`, and `call` is of one of them.
+    /// Returns `true` if the confirmed calls include `call`, and their callers hold all permits.
     pub fn is_deadlock(&self, call: &WaitingCall, places: u32) -> bool {
         self.calls.len() >= places as usize && self.calls.contains(call)
     }

@@ -12,7 +12,8 @@ use super::limits::{PROBED_FIELDS_MAX, SHELF_LIFE};
 use super::record::{Record, Timers};
 use crate::store::limits::STATE_BYTES_MAX;
 
-/// The type of an actor's state. Each method returns the reason if it fails, and never panics.
+/// Encodes and decodes the state of one actor type. Methods return the reason for a failure, and
+/// never panic.
 #[allow(clippy::missing_errors_doc, reason = "described above")]
 pub trait Codec: Send + Sync {
     /// Returns the format number that this type writes.
@@ -30,9 +31,9 @@ pub trait Codec: Send + Sync {
 pub struct Decoded {
     /// The record, unless the actor has none.
     pub(super) record: Option<Arc<str>>,
-    /// The state. It is absent while a handler has it.
+    /// The state, or `None` while it is lent to a handler.
     pub(super) state: Option<Box<dyn Any>>,
-    /// The encoding of that very value, which reveals whether a handler has changed it.
+    /// The encoding of `state`, used to detect whether a handler has changed it.
     json: Box<RawValue>,
     pub(super) timers: Timers,
     unknown: Option<Unknown>,
@@ -42,9 +43,9 @@ pub struct Decoded {
 #[derive(Debug)]
 struct Unknown {
     fields: Vec<Field>,
-    /// The state that their paths refer to.
+    /// The state that the fields' paths refer to.
     within: Box<RawValue>,
-    /// Since when all of them have been on the shelf.
+    /// When the newest field was shelved, or `None` if some are not shelved yet.
     since_ms: Option<u64>,
     has_shelf: bool,
 }
@@ -67,11 +68,12 @@ impl Decoded {
             None => (codec.decode(format, stored.get())?, stored),
         };
         let mut decoded = Self { timers, ..Self::new(codec, record, state)? };
-        // An upgrade decides itself what it keeps.
+        // For an older format, the upgrade function decides which fields to keep.
         if format == codec.format() {
             let recode = |json: &str| codec.encode(&*codec.decode(format, json).ok()?).ok();
             let fields = fields::unknown(&within, &decoded.json, &recode);
-            // The last writer did not know the shelved fields, and so has not renamed anything to them.
+            // Shelved fields cannot be the result of a rename, because the last writer did not know
+            // them.
             let shelved = shelf.as_ref().map(|it| names(&it.fields)).unwrap_or_default();
             let written: Vec<_> = fields.iter().filter(|it| !shelved.contains(&*it.name)).collect();
             if guarded
@@ -111,8 +113,9 @@ impl Decoded {
         self.json.get().len().max(self.record.as_deref().map_or(0, str::len))
     }
 
-    /// Returns a hash of the names of the stored fields that the type ignores, if there are any. It also
-    /// covers whether the last writer ignored some, because that node then does not fit either.
+    /// Returns a hash of the names of the stored fields that the type ignores, if there are any.
+    /// The hash also covers whether the last writer shelved fields, because that node's code then
+    /// does not match the state either.
     pub fn unknown_fields(&self) -> Option<u64> {
         let Unknown { fields, has_shelf, .. } = self.unknown.as_ref()?;
         Some(xxh3_64_with_seed(
@@ -121,8 +124,9 @@ impl Decoded {
         ))
     }
 
-    /// Returns the actor after its handlers have returned `state`. It has the same record if they have
-    /// changed nothing. `new_timers` is set if they have changed those.
+    /// Encodes the `state` that the handlers returned, and returns the updated actor. The record
+    /// stays the same if nothing has changed. `new_timers` is set if the handlers changed the
+    /// timers.
     ///
     /// A changed state is decoded again. That proves that the next turn can read it, on any node.
     pub(super) fn save(
@@ -165,11 +169,12 @@ impl Decoded {
     }
 }
 
-/// A state and its text.
+/// A decoded state and its JSON.
 type Restored = (Box<dyn Any>, Box<RawValue>);
 
-/// Returns the state with the shelved fields that the type accepts. A field may have come back with another
-/// type. It fails if one is the alias of a field that is set, because either value may matter.
+/// Returns the state with those shelved fields that the type accepts. Skips a field that was
+/// reintroduced with another type. Fails if a shelved field is an alias of a field that is set,
+/// because either value may matter.
 fn restore(
     codec: &dyn Codec,
     format: u32,

@@ -1,11 +1,13 @@
-//! Finds the fields of a stored state that a type ignores, and carries them past its changes.
+//! Finds the fields of a stored state that a type ignores, and preserves them when the state
+//! changes.
 //!
-//! Such a field was added by a newer release or removed by this one, and the two look the same. So it is
-//! taken out of the state and put on a *shelf* in the record, from which a type that knows it gets it back.
+//! Such a field was either added by a newer release or removed by this one, and the two cases look
+//! the same. The field is therefore *shelved*: moved out of the state to a separate part of the
+//! record. It is restored for a type that knows it.
 //!
-//! A field that is missing when the state is encoded again need not be unknown: it may have an alias, or
-//! be skipped when it is empty. Giving that one back would resurrect an old value. A field therefore counts
-//! as unknown only if the type also accepts nonsense in its place.
+//! A field that disappears when the state is re-encoded is not necessarily unknown: it may have an
+//! alias, or be skipped when empty. Restoring such a field would resurrect an old value. A field
+//! therefore counts as unknown only if the type also accepts a nonsense value for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,17 +18,17 @@ use serde_json::value::RawValue;
 
 use super::limits::{FIELD_DEPTH_MAX, PROBED_FIELDS_MAX, SHELF_BYTES_MAX};
 
-/// No typed field accepts this value, and an untyped one would write the mark back.
+/// The probe value. A typed field rejects it, and an untyped field writes `MARK` back.
 const NONSENSE: &str = r#"[{"meshwork probe":[]},-0.5,true]"#;
 const MARK: &str = "meshwork probe";
 
-/// The names of the fields that identify an item of a list end in one of these words.
+/// A field identifies a list item if its name ends in one of these words.
 const KEY_WORDS: [&str; 5] = ["id", "uuid", "key", "sku", "name"];
 
 /// The fields that the last writer of a state did not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Shelf {
-    /// When the newest of them was taken out of the state, in milliseconds since the Unix epoch.
+    /// When the newest field was shelved, in milliseconds since the Unix epoch.
     pub(super) since_ms: u64,
     pub(super) fields: Vec<Field>,
 }
@@ -49,7 +51,7 @@ impl Field {
 /// A JSON value that keeps the text of its numbers and the order of its keys, unlike `serde_json::Value`.
 #[derive(Clone)]
 enum Json<'a> {
-    /// Each value has its position.
+    /// Each value is paired with its original position in the object.
     Object(BTreeMap<String, (usize, Json<'a>)>),
     Array(Vec<Json<'a>>),
     Leaf(&'a RawValue),
@@ -146,7 +148,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Returns `true` if `other` has the same value, apart from further fields.
+    /// Returns `true` if `other` has the same value, ignoring any extra fields in `other`.
     fn is_within(&self, other: &Json<'_>) -> bool {
         match (self, other) {
             (Self::Object(ours), Json::Object(theirs)) => ours.iter().all(|(name, (_, it))| {
@@ -161,8 +163,9 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Returns what identifies an item of a list through a change: its `id`, or else its keys, and its
-    /// other texts if `with_texts` is set.
+    /// Returns the identity by which a list item is tracked across a change. This is its `id` if it
+    /// has one. Otherwise it is its key fields, plus its other string fields if `with_texts` is
+    /// set.
     fn identity(&self, with_texts: bool) -> Option<String> {
         let Self::Object(fields) = self else { return None };
         let (mut identity, mut has_key) = (String::new(), false);
@@ -181,13 +184,14 @@ impl<'a> Json<'a> {
         compound.map(|id| id.1.to_text().get().to_owned()).or(has_key.then_some(identity))
     }
 
-    /// Returns `true` if both are objects, and their field `id` shows that they are different things.
+    /// Returns `true` if both values are objects whose `id` fields differ.
     fn is_replaced_by(&self, other: &Json<'_>) -> bool {
         let (Self::Object(ours), Json::Object(theirs)) = (self, other) else { return false };
         ours.get("id").zip(theirs.get("id")).is_some_and(|(it, other)| !it.1.is_within(&other.1))
     }
 
-    /// Adds `fields` to `moved`, with the paths that their objects have in `new`, unless those are gone.
+    /// Adds `fields` to `moved`, with the paths that their objects have in `new`. Skips fields
+    /// whose object no longer exists.
     fn follow(
         &self,
         new: &Json<'_>,
@@ -235,7 +239,7 @@ fn is_key(name: &str) -> bool {
     KEY_WORDS.iter().any(|it| it.eq_ignore_ascii_case(snake) || it.eq_ignore_ascii_case(camel))
 }
 
-/// Returns the index of the item with each identity, or `None` if several have it.
+/// Maps each identity to the index of its item, or to `None` if several items share it.
 fn identities(items: &[Json<'_>], with_texts: bool) -> BTreeMap<String, Option<usize>> {
     let mut found = BTreeMap::<String, Option<usize>>::new();
     for (at, item) in items.iter().enumerate() {
@@ -246,7 +250,8 @@ fn identities(items: &[Json<'_>], with_texts: bool) -> BTreeMap<String, Option<u
     found
 }
 
-/// Returns the new index of each old item: that of an equal item, or else of the only one with its identity.
+/// Returns the new index of each old item. An item matches an equal item, or else the only item
+/// with the same identity.
 fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
     let (mut places, mut is_taken, mut next) = (Vec::new(), vec![false; new.len()], 0);
     let mut gone = BTreeSet::<String>::new();
@@ -264,7 +269,7 @@ fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
     }
     let indexes = [true, false].map(|it| (it, identities(old, it), identities(new, it)));
     for (item, place) in old.iter().zip(&mut places) {
-        // If one of several equal items is gone, nothing shows which are left.
+        // If one of several equal items was removed, it is impossible to tell which ones remain.
         if gone.contains(item.to_text().get()) {
             *place = indexes.iter().find_map(|(with_texts, before, after)| {
                 let identity = item.identity(*with_texts).filter(|it| before[it].is_some())?;
@@ -275,7 +280,7 @@ fn places(old: &[Json<'_>], new: &[Json<'_>]) -> Vec<Option<usize>> {
     places
 }
 
-/// Returns `state` with those of `fields` that it lacks.
+/// Returns `state` with any missing `fields` added.
 pub(super) fn restore(state: &RawValue, fields: &[Field]) -> Box<RawValue> {
     let mut state = Json::parse(state, depth_of(fields));
     for Field { path, name, value } in fields {
@@ -297,7 +302,7 @@ pub(super) fn unknown(
     recoded: &RawValue,
     recode: &dyn Fn(&str) -> Option<Box<RawValue>>,
 ) -> Vec<Field> {
-    // Hash maps only change the order.
+    // Compare byte counts, because re-encoding a hash map may reorder an otherwise equal text.
     let census = |text: &RawValue| {
         let mut counts = [0_u32; 256];
         text.get().bytes().for_each(|byte| counts[usize::from(byte)] += 1);
@@ -331,8 +336,9 @@ pub(super) fn unknown(
     missing.iter().filter(|field| is_ignored(field)).cloned().collect()
 }
 
-/// Returns the names of one of the `ignored` fields of `stored`, and of a missing field of the same object
-/// that can take its value. They may be one field, which the type would then reset to its default.
+/// Finds a field that may have been renamed, which the type would reset to its default. Returns two
+/// names: an `ignored` field of `stored`, and a missing field of the same object that accepts its
+/// value.
 pub(super) fn renamed(
     stored: &RawValue,
     recoded: &RawValue,
@@ -367,7 +373,7 @@ pub(super) fn renamed(
     None
 }
 
-/// Returns the unknown `fields` of the state `old` as they belong into the state `new`.
+/// Returns the unknown `fields` of the state `old`, with their paths adjusted to the state `new`.
 pub(super) fn carry(old: &RawValue, fields: &[Field], new: &RawValue) -> Vec<Field> {
     let depth = if depth_of(fields) > 1 { FIELD_DEPTH_MAX } else { 1 };
     let (mut old, mut moved) = (Json::parse(old, depth), Vec::new());

@@ -20,9 +20,9 @@ pub enum Frame {
     Call {
         /// Identifies the call on the sender.
         number: u64,
-        /// How often it has been sent to another node.
+        /// How many times the call has been forwarded to another node.
         hops: u8,
-        /// Whether it is certainly no repeat.
+        /// Whether the call is known not to be a repeat.
         is_new: bool,
         /// The message.
         message: Box<Message>,
@@ -40,7 +40,7 @@ pub enum Frame {
         /// The record.
         record: Arc<str>,
     },
-    /// Answers that question.
+    /// Answers the `Inspect` frame with this question number.
     Inspected(u64, bool),
 }
 
@@ -63,11 +63,13 @@ pub enum Reply {
     Done(Arc<str>),
     /// The store has the message, so the caller has to await its outcome.
     Stored,
-    /// The host does not take the message, so the caller has to enqueue it.
+    /// The host declines the message, so the caller has to enqueue it.
     Declined,
-    /// The message is refused, because those of its actor wait this long, which exceeds the tenant's maximum.
+    /// The message is rejected because its actor's messages wait longer than the tenant's maximum.
+    /// The value is their waiting time.
     Overloaded(Duration),
-    /// The store has failed, and may or may not have the message. Another node gets `Declined` instead.
+    /// The store has failed, and may or may not have the message. A remote caller gets `Declined`
+    /// instead.
     #[serde(skip)]
     Failed(StoreError),
 }
@@ -84,7 +86,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// Returns `true` if `job` is a message that needs no check of the store before it starts.
+    /// Returns `true` if `job` is a message that can start without a check in the store.
     pub(super) fn is_direct(job: &JobSpec) -> bool {
         let rest =
             Terms { serial: None, queue: None, trace: None, metadata: None, ..job.terms.clone() };

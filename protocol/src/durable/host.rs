@@ -5,7 +5,7 @@
 //! | `calls.rs` | where a call goes, and when it is stored |
 //! | `turns.rs` | what an actor reads and runs next |
 //! | `commits.rs` | what is written when a turn ends or a timer fires |
-//! | `misfits.rs` | what happens to a state that this node cannot read in full |
+//! | `state_mismatch.rs` | what happens to a state that this node cannot read in full |
 //!
 //! Invariants: an actor has one turn at a time on a node. A result is sent only after its commit. A call
 //! leaves a mailbox only with its result, or together with all calls behind it, so their order is kept.
@@ -50,16 +50,16 @@ use crate::store::turns::StateKey;
 use crate::store::{Ended, Finish, NextDue, Run, Start};
 use crate::time::Instant;
 
-/// What a host is built with.
+/// The settings of a [`Host`].
 #[derive(Clone, Debug, Default)]
 pub struct HostConfig {
     /// All handlers that the node runs, and its queues.
     pub here: HandlerSet,
-    /// The handlers that its callers may name.
+    /// The handlers that callers on this node may name.
     pub known: KnownHandlers,
     /// The handlers of messages, each with the name of its actors' type.
     pub types: BTreeMap<HandlerName, Arc<str>>,
-    /// Their retry policies.
+    /// The retry policy of each message handler.
     pub policies: BTreeMap<HandlerName, RetryPolicy>,
     /// The node's own limits.
     pub sharing: Sharing,
@@ -69,12 +69,12 @@ pub struct HostConfig {
     pub affinity_wait: Duration,
 }
 
-/// The failure of a stored message, on its way to the store.
+/// The failure of a stored message, waiting to be written to the store.
 #[derive(Clone, Debug)]
 struct Ending {
     ended: Ended,
     run: Run,
-    /// The node that should run it next.
+    /// The node that should run the message next.
     heir: Option<NodeId>,
     /// Whether the store has rejected the original error.
     is_replaced: bool,
@@ -84,7 +84,7 @@ struct Ending {
 #[derive(Debug)]
 pub struct Host {
     config: HostConfig,
-    /// The messages that this node runs, and the names of their types.
+    /// The message handlers that this node runs, and the names of their actor types.
     accepts: HandlerSet,
     kinds: BTreeSet<Arc<str>>,
     owner: Owner,
@@ -96,19 +96,23 @@ pub struct Host {
     now: Instant,
     unix_ms: u64,
     rng: fastrand::Rng,
-    /// Numbers calls, tasks and inserts. It begins at random, so that no reply fits a later process.
+    /// The counter that numbers calls, tasks and inserts. It starts at a random value, so that
+    /// replies to an earlier process match nothing.
     next_number: u64,
 
     // The actors.
     busy: BTreeMap<StateKey, Box<Actor>>,
     idle: Cache<Known>,
-    /// The busy actors that may be able to take a step. They do so once all inputs of a batch are in.
+    /// The busy actors that may be able to make progress. They advance once all inputs of a batch
+    /// are handled.
     ready: VecDeque<StateKey>,
-    /// The actors for which this node has stored a message. One of them may be the sender, in mid-step.
+    /// The actors to wake because this node has stored a message for them. Waking is deferred,
+    /// because the receiver may be the sender, which is still being updated.
     stirred: Vec<StateKey>,
     seats: Seats,
     tasks: BTreeMap<u64, StateKey>,
-    /// The crash suspects that wait for their start, and the one that started last, each with the time.
+    /// The crash suspects that wait to start, with the time they were queued, and the last one
+    /// started, with its start time.
     suspects: VecDeque<(StateKey, Instant)>,
     last_suspect: Option<(StateKey, Instant)>,
     sweep_at: Option<Instant>,
@@ -120,18 +124,20 @@ pub struct Host {
     /// The callers that are handlers or singletons, each with whether it awaits a stored message.
     handlers: BTreeMap<u64, bool>,
     call_units: (usize, BTreeMap<Tenant, usize>),
-    /// The calls that were passed on, oldest first, each with its node.
+    /// The forwarded calls, oldest first, each with its destination node.
     relayed: BTreeMap<u64, (NodeId, Call)>,
-    /// The calls that are being stored, each with whether they come from a mailbox.
+    /// The batches of calls being stored. The flag is set if the batch came from an actor's
+    /// mailbox.
     storing: BTreeMap<u64, (Vec<Call>, bool)>,
-    /// Whether a kind of message is free of pauses and mesh-wide limits, and until when that counts.
+    /// Caches whether each kind of message is free of pauses and mesh-wide limits, with the entry's
+    /// expiry time.
     clearances: BTreeMap<(Tenant, HandlerQueue), (bool, Instant)>,
 
     // The other nodes.
     mesh: Mesh,
-    /// The peers that get no frames, and until when.
+    /// The peers in backoff, which are sent no frames until the given time.
     unlinked: BTreeMap<NodeId, Instant>,
-    /// Until when a repeated call may be the cause of a recent crash.
+    /// Until this time, a repeated call is treated as a possible cause of a recent crash.
     suspects_repeats_until: Instant,
     readers: Readers,
 
@@ -147,7 +153,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Creates the host of `owner`. `seed` must differ between hosts, because it decides states' versions.
+    /// Creates the host of `owner`. `seed` must differ between hosts, because state versions are
+    /// drawn from it.
     pub fn new(owner: Owner, mut config: HostConfig, seed: u64) -> Self {
         config.types.retain(|handler, _| config.here.contains(handler));
         let others =
@@ -228,7 +235,7 @@ impl Host {
         self.next_number
     }
 
-    /// Returns `true` if the node takes further messages.
+    /// Returns `true` if the node accepts new messages.
     fn is_open(&self) -> bool {
         self.is_leased && !self.is_closed && !self.kinds.is_empty()
     }
@@ -239,7 +246,8 @@ impl Host {
         self.accepts.runs(job) && self.config.types.get(&job.handler).map(|it| &**it) == kind
     }
 
-    /// Changes an actor, which is made busy if necessary, and lets it take its next step afterwards.
+    /// Applies `change` to an actor, marking it busy if necessary. Queues the actor to advance if
+    /// it is then ready.
     fn with(&mut self, key: &StateKey, change: impl FnOnce(&mut Self, &mut Actor)) {
         let mut actor = self.busy.remove(key).unwrap_or_else(|| {
             let kind = self.kinds.get(type_of(&key.key)).cloned().unwrap_or_default();
@@ -273,10 +281,11 @@ impl Host {
         }
     }
 
-    /// Leaves stored messages to a claim: this node's, or else that of a peer.
+    /// Leaves stored messages to be found by the next claim of this node or a peer.
     fn leave_to_claims(&mut self) {
         self.intake.expect(self.now, Duration::ZERO);
-        // Only other groups have other handlers and queues.
+        // Peers in this node's group have the same handlers and queues, so wake them only if this
+        // host is not open.
         let (is_open, delegates) =
             (self.is_open(), self.mesh.roles.delegates(self.now.as_micros()));
         let peers = delegates.filter(|(_, is_own_group)| !is_own_group || !is_open);
@@ -354,7 +363,8 @@ impl Host {
         }
     }
 
-    /// Closes a draining host, unless a handler awaits a message that no other node may be left to run.
+    /// Closes a draining host, unless a handler awaits a stored message. There may be no other node
+    /// left to run that message.
     fn close_unless_needed(&mut self) {
         if self.is_draining && !self.handlers.values().any(|is_stored| *is_stored) {
             self.is_closed = true;
@@ -366,7 +376,8 @@ impl Host {
         }
     }
 
-    /// Drops all turns and claims, which the end of the lease returns to the store. Calls are stored.
+    /// Drops all turns and claims. The end of the lease requeues the claimed messages, and waiting
+    /// calls are stored.
     fn cancel_all(&mut self) {
         self.is_leased = false;
         self.effects.extend(std::mem::take(&mut self.tasks).into_keys().map(Effect::Abort));
@@ -400,7 +411,7 @@ impl Host {
         }
     }
 
-    /// Does whatever the last inputs have made possible.
+    /// Advances the ready actors, and sends the pending store requests.
     fn advance(&mut self) {
         std::mem::take(&mut self.stirred).iter().for_each(|key| self.stir(key));
         self.start_suspects();
@@ -440,7 +451,7 @@ impl Host {
             Request::Finish(Finish { ended, reassigned, runs })
         };
         let open = |mut turns: Vec<OpenTurn>| {
-            // Calls grow older while their read waits or is repeated.
+            // Compute the calls' ages only now, because the read may have been queued or retried.
             for turn in &mut turns {
                 if let Some(actor) = self.busy.get(&turn.key) {
                     turn.arrivals = actor.known.ages_ms(now);

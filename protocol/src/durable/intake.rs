@@ -1,7 +1,8 @@
-//! Claims the stored messages and timers whose actors the host has not been told.
+//! Claims the stored messages and timers that were not announced to the host.
 //!
-//! It polls, follows affinity and shares mesh-wide limits by the same rules as the dispatcher does for jobs.
-//! Its claims skip every other handler, so no backlog of jobs is in their way.
+//! The intake polls, follows affinity and shares mesh-wide limits by the same rules as the
+//! dispatcher. Its claims skip the handlers of ordinary jobs, so a backlog of jobs cannot delay
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::store::affinity::{Claimed, Rival, Route, Routed};
 use crate::store::{ClaimDue, Upcoming};
 use crate::time::Instant;
 
-/// What the intake needs done, besides a claim.
+/// An effect of the intake, other than a claim.
 #[derive(Debug)]
 pub(super) enum Errand {
     Look,
@@ -39,9 +40,9 @@ pub(super) struct Intake {
     places: Places,
     /// The size and the cause of the claim in flight.
     claim: Option<(usize, News)>,
-    /// What the last claim skipped for lack of seats.
+    /// The kinds of message that the last claim skipped for lack of turn slots.
     skipped: Option<AtLimit>,
-    /// The owners that were nudged a moment ago, each with the time.
+    /// The recently nudged key owners, each with the time of the nudge.
     nudged: BTreeMap<NodeId, Instant>,
     busy_until: Instant,
     paused_until: Option<Instant>,
@@ -75,13 +76,13 @@ impl Intake {
         }
     }
 
-    /// Notes that the store has a message or a timer, or will have one.
+    /// Notes that a stored message or timer becomes due after `due_in`.
     pub(super) fn expect(&mut self, now: Instant, due_in: Duration) {
         self.paused_until.take_if(|_| due_in.is_zero());
         self.poller.reported(now, Nudge { due_in, ..Nudge::WAKE });
     }
 
-    /// Takes a nudge, which may be about any job.
+    /// Handles a nudge, which may be about a message or an ordinary job.
     pub(super) fn nudged(&mut self, now: Instant, nudge: Nudge, mesh: &Mesh) {
         match nudge {
             Nudge::WAKE => self.poller.nudged(now, nudge, &mesh.roles),
@@ -141,7 +142,7 @@ impl Intake {
         Some(ClaimDue { owner: owner.clone(), max, start: 0, except: Arc::new(except) })
     }
 
-    /// Takes the response to the claim, and returns its jobs.
+    /// Handles the response to a claim, and returns the claimed jobs.
     pub(super) fn claimed(
         &mut self,
         now: Instant,
@@ -170,13 +171,14 @@ impl Intake {
             (self.skipped.is_some(), false),
             &mesh.roles,
         );
-        // An owner without room answers a nudge by waking its peers, which must not nudge it again.
+        // An owner without capacity reacts to a nudge by waking its peers. Remember recent nudges,
+        // so that this does not cause a loop.
         self.nudged.retain(|node, at| {
             let since = now.saturating_since(*at);
             since < IDLE_CLAIM_PAUSE
                 && left.iter().any(|it| it.node == *node && it.due_for >= since)
         });
-        // A route would also take over the ordinary jobs of a busy owner.
+        // Do not reroute from a busy owner, because that would also move its ordinary jobs.
         let (mut owners, route) = self.affinity.claimed(now, &mesh.router, left, (got, max), false);
         owners.retain(|node, _| *self.nudged.entry(node.clone()).or_insert(now) == now);
         self.nudge(owners);

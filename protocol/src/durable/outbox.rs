@@ -18,13 +18,13 @@ struct Part<T> {
     units: usize,
 }
 
-/// The parts that wait for the store, at most one for each actor.
+/// The per-actor requests that wait for the store, at most one for each actor.
 #[derive(Debug)]
 pub(super) struct Outbox<T> {
     waiting: VecDeque<Part<T>>,
     in_flight: Option<Vec<Part<T>>>,
     sent_at: Instant,
-    /// This many parts are sent alone, because the store has rejected their batch.
+    /// The number of upcoming parts to send individually, because the store rejected their batch.
     alone: usize,
     paused_until: Option<Instant>,
 }
@@ -63,8 +63,8 @@ impl<T: Clone> Outbox<T> {
         Some(parts.iter().map(|part| part.request.clone()).collect())
     }
 
-    /// Returns each part of the batch with its response. An error is returned only if it is that part's
-    /// own. After any other, the parts are sent again.
+    /// Returns each part of the batch with its response. Returns an error only if that part alone
+    /// caused it. After any other error, the parts are queued again.
     pub(super) fn answered<R>(
         &mut self,
         now: Instant,

@@ -1,7 +1,8 @@
-//! Remembers which peers can read the states that this node cannot, or not in full.
+//! Tracks which peers can read the actor states that this node cannot read in full.
 //!
-//! During a deployment most states have the same misfit, so one question to each peer settles them all.
-//! A peer that does not answer is asked again for a while, because it may be the only one that fits.
+//! During a deployment most states have the same mismatch, so one question to each peer covers them
+//! all. A peer that does not answer is asked again for a while, because it may be the only one with
+//! matching code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +13,9 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 struct Inquiry {
-    /// When silence begins to count as a no.
+    /// After this time, a peer that has not answered counts as unable to read the state.
     deadline: Instant,
-    /// When the silent peers are asked again, and when all are.
+    /// When to ask the silent peers again. After `expires_at`, all peers are asked again.
     repeat_at: Instant,
     expires_at: Instant,
     unanswered: BTreeSet<NodeId>,
@@ -33,13 +34,14 @@ impl Inquiry {
 pub(super) struct Readers(BTreeMap<u64, Inquiry>);
 
 impl Readers {
-    /// Returns the peers that have answered a question with yes, unless it is open or has to be asked.
+    /// Returns the peers that answered yes, or `None` if the question is pending, expired or not
+    /// yet asked.
     pub(super) fn of(&self, now: Instant, question: u64) -> Option<&BTreeSet<NodeId>> {
         let is_valid = |it: &&Inquiry| it.is_settled(now) && now < it.expires_at;
         self.0.get(&question).filter(is_valid).map(|it| &it.readers)
     }
 
-    /// Lets an actor wait for the answer. Returns those of `peers` to which the question has to be sent.
+    /// Registers an actor as waiting for the answer. Returns the peers to send the question to.
     pub(super) fn ask(
         &mut self,
         now: Instant,
@@ -76,7 +78,8 @@ impl Readers {
         }
     }
 
-    /// Takes back the yes of a peer that has lost or refused a frame, so that it is asked again.
+    /// Discards the positive answers of a peer that has lost or declined a frame, so that it is
+    /// asked again.
     pub(super) fn doubt(&mut self, now: Instant, peer: &NodeId) {
         for inquiry in self.0.values_mut() {
             if inquiry.readers.remove(peer) {

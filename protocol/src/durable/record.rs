@@ -14,10 +14,11 @@ use crate::job::{Due, JobSpec};
 use crate::store::NewJob;
 use crate::store::limits::LISTED_TIMERS_MAX;
 
-/// The start of the error of a message that moves to a node whose code fits. That is not a failure.
+/// The prefix of the error text for a message that is handed over to a node with matching code. A
+/// handover is not a failure.
 pub const HANDED_OVER: &str = "left to node ";
 
-/// Part of the error of a message that waits because no node can read its actor's state.
+/// Part of the error text for a message that waits because no node can read its actor's state.
 pub const UNREADABLE: &str = "cannot be read, so its messages wait for a node that can";
 
 /// Returns the serial key of the messages to the actor of type `name` with this `key`.
@@ -25,7 +26,7 @@ pub fn address(name: &str, key: &str) -> String {
     format!("{name}/{key}")
 }
 
-/// Returns the name of the type in an address, or an empty text if it is no address.
+/// Returns the type name in an address, or an empty string if the text is not an address.
 pub fn type_of(address: &str) -> &str {
     address.split_once('/').unwrap_or_default().0
 }
@@ -42,14 +43,15 @@ pub struct Record {
     pub format: u32,
     /// The user's value.
     pub state: Box<RawValue>,
-    /// The timers. One whose job has finished or is gone counts for nothing.
+    /// The timers. A timer whose job has finished or was deleted is ignored.
     #[serde(default, skip_serializing_if = "Timers::is_empty")]
     pub timers: Timers,
     /// The fields of an earlier state that the last writer did not know. They are users' data too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shelf: Option<Shelf>,
-    /// Whether `state` is checked for renamed fields. Version 0.1.2 ignores and omits this. Its programs
-    /// could remove a field and add a similar one, so their states have to open without that check.
+    /// Whether `state` is checked for renamed fields. Version 0.1.2 ignores and omits this flag.
+    /// That version allowed removing a field and adding a similar one, so its states must load
+    /// without the check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guarded: bool,
 }
@@ -65,18 +67,20 @@ impl Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Timer {
-    /// It fires once, as the message with this id.
+    /// A timer that fires once, as the message with this id.
     Once(JobId),
-    /// It repeats. Version 0.1.2 cannot read this form, and so leaves the actor to newer nodes.
+    /// A repeating timer. Version 0.1.2 cannot read this form, and so leaves the actor to newer
+    /// nodes.
     Repeating {
-        /// The id of its next message.
+        /// The id of the timer's next message.
         message: JobId,
-        /// Its period.
+        /// The timer's period.
         every_ms: u64,
-        /// The id of its last message, unless it has been delayed for that one.
+        /// The id of the timer's last message. Cleared once the timer has been delayed because of
+        /// that message.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous: Option<JobId>,
-        /// How many of its messages in a row have died in crashes.
+        /// How many consecutive messages of the timer became dead letters because of crashes.
         #[serde(default)]
         delays: u32,
     },
@@ -106,7 +110,8 @@ impl Timers {
         self.0.is_empty()
     }
 
-    /// Returns `true` if `job` belongs to one of the timers. Any other timer's job is void.
+    /// Returns `true` if `job` belongs to one of the timers. A timer job that belongs to none is
+    /// *void*.
     pub fn has(&self, job: JobId) -> bool {
         let ids = [job, message_of_timer(job)];
         self.0.values().any(|timer| ids.contains(&timer.message()))
@@ -123,8 +128,8 @@ impl Timers {
 
     /// Removes the timer of `message`, which fires `late`. If it repeats, returns its next job for `node`.
     ///
-    /// That happens before the message is handled, so no failure can end the series. The next tick keeps
-    /// the rhythm, and missed ticks are skipped.
+    /// The next job is created before the message is handled, so no failure can end the series. It
+    /// stays on the original schedule, and missed ticks are skipped.
     pub(super) fn fire(
         &mut self,
         message: &JobSpec,
@@ -145,7 +150,7 @@ impl Timers {
         Some(job)
     }
 
-    /// Returns the message that the timer of `message` sent last.
+    /// Returns the previous message of the timer that sends `message` next.
     pub(super) fn previous(&self, message: JobId) -> Option<JobId> {
         match self.0.values().find(|it| it.message() == message)? {
             Timer::Once(_) => None,
@@ -153,8 +158,8 @@ impl Timers {
         }
     }
 
-    /// Delays the repeating timer of `tick`, whose previous message has died in crashes. Returns its new job
-    /// for `node`, and the delay.
+    /// Delays the repeating timer of `tick` after crashes made its previous message a dead letter.
+    /// Returns the timer's new job for `node`, and the delay.
     pub(super) fn delay(&mut self, tick: &JobSpec, node: &NodeId) -> Option<(NewJob, Duration)> {
         let timer = self.0.values_mut().find(|it| it.message() == tick.id)?;
         let Timer::Repeating { message, previous, delays, .. } = timer else { return None };

@@ -1,9 +1,11 @@
-//! Bounds the turns of a node, and applies its own limits to them.
+//! Bounds the number of concurrent turns on a node, and applies the node's own limits to them.
 //!
-//! An actor needs a *seat* for each turn. A type and a tenant can each take only a part of the seats, and
-//! stored messages are fetched only while most of that part is free, so calls find room beside any backlog.
-//! The limits of tenants, handlers and queues count turns apart from jobs. Otherwise jobs that call an
-//! actor could use up a limit that the actor needs.
+//! An actor needs a *turn slot* for each turn. Each type and each tenant can use only a share of
+//! the turn slots. Stored messages are fetched only while most of that share is free, so a backlog
+//! cannot crowd out calls.
+//!
+//! The limits of tenants, handlers and queues count turns separately from jobs. Otherwise jobs that
+//! call an actor could use up a limit that the actor needs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::queue::HandlerQueue;
 use crate::store::turns::StateKey;
 use crate::time::Instant;
 
-/// The turns that wait for the same things.
+/// Identifies a group of turns that are subject to the same limits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lane {
     /// The tenant, and the name of the type.
@@ -32,11 +34,11 @@ pub(super) struct Seats {
     taken: usize,
     by_tenant: BTreeMap<Tenant, usize>,
     by_kind: BTreeMap<(Tenant, Arc<str>), usize>,
-    /// The actors without a seat, each with whether it holds a claim.
+    /// The actors waiting for a turn slot. The flag is set if the actor holds a claim.
     waiting: BTreeMap<Lane, VecDeque<(StateKey, bool)>>,
-    /// The lane that got the last seat. Lanes take turns.
+    /// The lane that got the last turn slot. Lanes are served round-robin.
     last: Option<Lane>,
-    /// Whether a seat or a token has become free since the lanes were last examined.
+    /// Whether a turn slot or a rate token has become free since the lanes were last examined.
     may_grant: bool,
 }
 
@@ -58,12 +60,12 @@ impl Seats {
         &self.gates
     }
 
-    /// Returns `true` if no actor has a seat or waits for one.
+    /// Returns `true` if no actor holds or awaits a turn slot.
     pub(super) fn is_empty(&self) -> bool {
         self.taken == 0 && self.waiting.is_empty()
     }
 
-    /// Returns the lane of a turn whose first message is `first`, or is not known yet.
+    /// Returns the lane of a turn. `first` is the turn's first message, if known.
     pub(super) fn lane(&self, tenant: &Tenant, actor: &Arc<str>, first: Option<&JobSpec>) -> Lane {
         let is_limited = |job: &&JobSpec| {
             self.gates.has_limits(&job.handler)
@@ -76,21 +78,22 @@ impl Seats {
         }
     }
 
-    /// Returns `true` if no limit counts `job` itself, so that it can share another message's seat.
+    /// Returns `true` if no limit counts `job` individually, so that it can share another message's
+    /// turn slot.
     pub(super) fn may_share(&self, job: &JobSpec) -> bool {
         !self.gates.has_limits(&job.handler)
             && self.sharing.tenants.of(&job.tenant).limits().rate.is_none()
     }
 
-    /// Returns `true` if less than one in `parts` of the seats that the lane can have is taken.
+    /// Returns `true` if less than `1 / parts` of the turn slots available to the lane are in use.
     fn is_below(&self, Lane { kind, .. }: &Lane, parts: usize) -> bool {
         self.taken * parts < TURNS_MAX
             && self.by_tenant.get(&kind.0).is_none_or(|taken| taken * parts < TENANT_TURNS_MAX)
             && self.by_kind.get(kind).is_none_or(|taken| taken * parts < TYPE_TURNS_MAX)
     }
 
-    /// Returns `true` if an actor may take its stored messages without waiting for a claim. Claims go on
-    /// beyond this mark, so that busy actors cannot keep out the others.
+    /// Returns `true` if an actor may read its stored messages without waiting for a claim. Claims
+    /// have a higher threshold, so that busy actors cannot starve the others.
     pub(super) fn is_quiet(&self, lane: &Lane) -> bool {
         self.is_below(lane, 4)
     }
@@ -102,7 +105,8 @@ impl Seats {
         self.is_below(lane, 1) && lane.limited.as_ref().is_none_or(admits)
     }
 
-    /// Takes a seat and returns `true`, or else queues the actor for [`grant`](Self::grant).
+    /// Acquires a turn slot and returns `true`, or else queues the actor for
+    /// [`grant`](Self::grant).
     pub(super) fn request(
         &mut self,
         now: Instant,
@@ -129,7 +133,7 @@ impl Seats {
         }
     }
 
-    /// Gives a seat to the next queued actor that can have one.
+    /// Grants a turn slot to the next queued actor whose limits allow it.
     pub(super) fn grant(&mut self, now: Instant) -> Option<(StateKey, Lane)> {
         if !std::mem::take(&mut self.may_grant) {
             return None;
@@ -170,12 +174,13 @@ impl Seats {
         count(&mut self.by_kind, kind, change);
     }
 
-    /// Returns how many more seats claims may fill.
+    /// Returns how many more turn slots claims may fill.
     pub(super) fn room(&self) -> usize {
         (TURNS_MAX * 3 / 4).saturating_sub(self.taken)
     }
 
-    /// Returns what a claim has to skip. `types` has the name of the type of each handler.
+    /// Returns the tenants, handlers and queues that a claim must skip. `types` maps each handler
+    /// to its actor type.
     pub(super) fn exclusions(&self, types: &BTreeMap<HandlerName, Arc<str>>) -> AtLimit {
         let mut except = AtLimit::default();
         let tenants = self.by_tenant.iter().filter(|(_, taken)| **taken * 2 >= TENANT_TURNS_MAX);

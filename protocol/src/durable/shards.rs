@@ -7,9 +7,9 @@ use crate::store::turns::StateKey;
 
 /// Returns the shard for a turn. `blocker` returns the actor whose handler blocks a shard's thread, if any.
 ///
-/// An actor stays on one shard, which has its decoded state, unless that is blocked. Each type of each
-/// tenant spares one shard, and uses it only if other actors block all the rest. Its own handlers can
-/// therefore never block every thread.
+/// An actor stays on the shard that caches its decoded state, unless that shard is blocked. Each
+/// pair of tenant and type avoids one shard, and uses it only if unrelated actors block all the
+/// others. One pair's handlers can therefore never block every thread.
 pub fn shard_of<'a>(
     actor: &StateKey,
     shards: usize,

@@ -1,7 +1,8 @@
-//! Remembers the started claims that audits may take from a host.
+//! Tracks started claims that the host does not hold, and that audits may therefore revoke.
 //!
-//! A read hands the host any message that its node has started, such as one whose reply was lost. The
-//! second audit that misses such a claim may interrupt it at any time, so it must not run from then on.
+//! A read returns any message that this node has started, including one whose start reply was lost.
+//! Once two audits have found such a claim untracked, the attempt may be interrupted at any time,
+//! so the host must no longer run it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,14 +12,17 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Stranded {
-    /// The claims that the last audit has missed, each with the time when one first did.
+    /// The claims that the last audit found untracked, each with the time when that was first
+    /// noticed.
     missed: BTreeMap<Claim, Instant>,
-    /// The latest claims that were given up. A late reply can name one after the store has ended it.
+    /// The most recently abandoned claims. A late reply can still name one after the store has
+    /// ended it.
     given_up: VecDeque<Claim>,
 }
 
 impl Stranded {
-    /// Takes the claims that an audit has missed. Audits spare those that a read in flight may have started.
+    /// Records the claims that an audit found untracked. A claim is not abandoned while a read that
+    /// may have started it is in flight.
     pub(super) fn audited(
         &mut self,
         now: Instant,

@@ -1,7 +1,8 @@
 //! One turn of a durable actor: some messages are applied to its decoded state, which is encoded once.
 //!
-//! A message that fails may have changed the state already. If it is not the first, the turn begins again
-//! on the committed state and ends before that message, which is then the first of the next turn.
+//! A failing message may already have changed the state. If it is not the turn's first message, the
+//! turn restarts from the committed state and ends before it. The failed message then leads the
+//! next turn.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -26,36 +27,37 @@ use crate::time::Instant;
 pub struct Task {
     /// Identifies the turn on its node.
     pub number: u64,
-    /// The lease under which its handlers may be polled.
+    /// The lease under which the turn's handlers may be polled.
     pub owner: Owner,
     /// The actor.
     pub key: StateKey,
     /// The actor's record.
     pub record: Option<Arc<str>>,
-    /// The jobs of its timers.
+    /// The jobs of the actor's timers.
     pub timers: Vec<JobId>,
     /// The messages, at least one. The turn may end before the last.
     pub messages: Vec<Arc<ClaimedJob>>,
-    /// The [symptom](Ran::Unfit) of unknown fields that no other node knows either.
+    /// The hash of a [mismatch](Ran::Unfit) that the turn may ignore, because no other node knows
+    /// those fields either.
     pub tolerates: Option<u64>,
 }
 
-/// What the handler of a message can change.
+/// The data that a message's handler can change.
 #[derive(Debug, Default)]
 pub struct Desk {
     /// The actor's state. The handler takes it, and puts it back if it succeeds.
     pub state: Option<Box<dyn Any>>,
     /// The actor's timers.
     pub timers: Timers,
-    /// The messages, timers and other jobs that it sends.
+    /// The messages, timers and other jobs that the handler sends.
     pub jobs: Vec<NewJob>,
-    /// The signals that it sends.
+    /// The signals that the handler sends.
     pub signals: Vec<PostSignal>,
-    /// Whether it deletes the actor.
+    /// Whether the handler has deleted the actor.
     pub is_deleted: bool,
 }
 
-/// The effects of the first messages of a task, which have succeeded.
+/// The effects of a turn's successful messages, which are a prefix of its task's messages.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub(super) answers: Vec<Answer>,
@@ -68,11 +70,11 @@ pub struct Outcome {
 /// An attempt that has not succeeded.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// How it ended.
+    /// How the attempt ended.
     pub end: AttemptEnd,
     /// How long the handler ran.
     pub ran: Duration,
-    /// The events that it logged, as a JSON array.
+    /// The events that the handler logged, as a JSON array.
     pub log: Option<Arc<str>>,
 }
 
@@ -82,7 +84,7 @@ impl From<AttemptEnd> for Failure {
     }
 }
 
-/// The end of a turn.
+/// The outcome of a turn.
 #[derive(Clone, Debug)]
 pub enum Ran {
     /// One or more messages have succeeded.
@@ -91,22 +93,22 @@ pub enum Ran {
     Failed(Failure),
     /// The state after this number of messages cannot be stored, and any of them may be the cause.
     Split(usize),
-    /// No handler has run, because this node's type does not fit the record.
+    /// No handler has run, because this node's state type does not match the record.
     Unfit {
-        /// A hash of the misfit. Other nodes judge all states with the same one alike.
+        /// A hash of the mismatch. A peer's answer applies to all states with the same hash.
         symptom: u64,
-        /// Why the state cannot be read. Without it, the state only has unknown fields.
+        /// Why the state cannot be read, or `None` if it only has unknown fields.
         error: Option<String>,
     },
-    /// The node's lease has run out.
+    /// The node's lease has expired.
     CutOff,
 }
 
-/// What the driver of a [`Turn`] does next.
+/// The next action for the driver of a [`Turn`].
 pub enum Action {
-    /// Run the turn's [message](Turn::message) on this desk, and call [`Turn::handled`].
+    /// Run the turn's [message](Turn::message) on this data, and call [`Turn::handled`].
     Handle(Box<Turn>, Desk),
-    /// Report this to the host, and cache the actor if there is one.
+    /// Report the outcome to the host, and cache the actor if there is one.
     End(Ran, Option<Decoded>),
 }
 
@@ -162,7 +164,8 @@ impl Turn {
         let spec = &self.message().0.spec;
         // Version 0.1.2 fires a timer without looking at the record.
         let is_unchecked = spec.origin == timer_origin();
-        // Firing writes a record, so the actor has been deleted since.
+        // Firing a timer writes a record, so a missing record means that the actor was deleted
+        // afterwards.
         let is_orphan = self.task.record.is_none() && spec.origin == fired_origin();
         if is_orphan || (is_unchecked && !desk.timers.has(spec.id)) {
             let answer = Answer { result: "null".into(), ran: Duration::ZERO };

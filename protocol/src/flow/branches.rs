@@ -1,7 +1,7 @@
-//! Tracks the steps that a handler is in, and decides which of them goes on.
+//! Tracks a handler's active steps, and decides which of them proceed.
 //!
-//! A signal answers only one wait, so the waits that list the same signals form a *line*, in the order in
-//! which the handler has reached them. Only its *head* polls for a new signal.
+//! A signal answers only one wait. Waits for the same signals therefore form a *line*, in the order
+//! in which the handler reached them. Only the first wait, the *head*, polls for a new signal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,14 +17,15 @@ use crate::time::Instant;
 /// The rank of a step that has nothing to replay.
 pub(super) const NEW: u64 = u64::MAX;
 
-/// What to do with a handler that cannot go on by itself.
+/// The next action for a handler that cannot make progress by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// These steps go on.
+    /// Let these steps proceed.
     Release(Vec<Arc<str>>),
-    /// The journal has to [learn](super::Journal::learn) the answer to this.
+    /// Read these event times from the store, and
+    /// [pass them to the journal](super::Journal::learn).
     Ask(Question),
-    /// A step is working, or the handler is in none.
+    /// A step is working, or the handler is not in any step.
     Busy,
     /// Every step is a sleep or a wait, so the flow may be suspended.
     Idle,
@@ -32,26 +33,27 @@ pub enum Next {
     Stop,
 }
 
-/// What is known about the futures that an idle handler awaits outside its steps.
+/// Whether an idle handler awaits futures outside its steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// There are none.
+    /// The handler awaits only steps.
     Clear,
-    /// A combinator with wakers of its own, such as `FuturesUnordered`, may hide some.
+    /// A combinator with its own wakers, such as `FuturesUnordered`, may be hiding other futures.
     Hidden,
-    /// There is one.
+    /// The handler awaits a future outside its steps.
     Foreign,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The step waits for its turn, which comes after those with a lower rank.
+    /// The step has this rank, and waits for all steps with a lower one.
     Queued(u64),
-    /// The event of the sleep or wait may have happened, and waits for its turn among the missed ones.
+    /// The event that ends the sleep or wait may already have happened. Earlier missed events are
+    /// delivered first.
     Expecting,
     Working,
     Waiting,
-    /// The step will not go on in this attempt.
+    /// The step will not proceed in this attempt.
     Blocked,
 }
 
@@ -60,22 +62,23 @@ pub(super) struct Branch {
     pub(super) state: State,
     /// The enclosing steps.
     pub(super) within: Vec<Arc<str>>,
-    /// Whether a step inside this one was blocked, so that its result must not be stored.
+    /// Whether a nested step was blocked. This step's result must then not be stored.
     pub(super) is_spoiled: bool,
     /// The wall-clock time of the missed event that has ended the sleep or wait, in milliseconds.
     pub(super) event_ms: Option<u64>,
     pub(super) expected: Expected,
-    /// Orders the steps as the handler has reached them.
+    /// The order in which the handler reached the step.
     nth: u64,
-    /// Empty for a sleep.
+    /// The sources that a wait awaits. Empty for a sleep.
     sources: Vec<Source>,
     /// Whether one of the sources may have become ready since the last poll was sent.
     is_hinted: bool,
-    /// Whether the wait has [skipped](Branches::line_up) its poll, and may thus not wake the flow.
+    /// Whether the wait has [skipped](Branches::line_up) its poll, and so might fail to wake a
+    /// suspended flow.
     owes_poll: bool,
     /// Whether this is a sleep in a race, which keeps the flow in memory.
     is_racing: bool,
-    /// When the step was reached, parked or roused.
+    /// When the step was last reached, parked or woken.
     since: Instant,
     length: Duration,
 }
@@ -104,7 +107,7 @@ impl Branch {
         self.length.saturating_sub(now.saturating_since(self.since))
     }
 
-    /// Returns the time until the branch goes on by itself.
+    /// Returns the time until the branch must be woken.
     fn rest(&self, now: Instant, polls: bool, heads: &Heads<'_>) -> Duration {
         let poll = WAIT_POLL_EVERY.saturating_sub(now.saturating_since(self.since));
         let alone = match self.left(now) {
@@ -115,7 +118,8 @@ impl Branch {
         match self.ahead(heads) {
             None => alone,
             Some(head) if head.state == State::Waiting => self.left(now),
-            // The head may be in a stream that the handler does not poll before this wait has ended.
+            // The head may be stalled in a stream that the handler polls only after this wait has
+            // ended, so wait for it only for a grace period.
             Some(head) => {
                 let grace = HIDDEN_GRACE.saturating_sub(now.saturating_since(head.since));
                 alone.max(grace).min(self.left(now))
@@ -124,14 +128,14 @@ impl Branch {
     }
 }
 
-/// The steps that a handler is in. Times count from the beginning of the attempt's first step.
+/// A handler's active steps. Times are relative to the start of the attempt's first step.
 #[derive(Debug)]
 pub struct Branches {
     pub(super) all: BTreeMap<Arc<str>, Branch>,
     /// When the handler last reached or left a step.
     moved_at: Instant,
     moves: u64,
-    /// Whether this attempt has finished a step, and not only replayed some.
+    /// Whether this attempt has finished a new step, as opposed to only replaying steps.
     pub(super) has_advanced: bool,
     turn_holder: Option<Arc<str>>,
     pub(super) missed: Missed,
@@ -174,7 +178,7 @@ impl Branches {
         (self.moved_at, self.moves) = (now, self.moves + 1);
     }
 
-    /// Returns how often the handler has reached or left a step.
+    /// Returns how many times the handler has reached or left a step.
     pub fn moves(&self) -> u64 {
         self.moves
     }
@@ -183,7 +187,7 @@ impl Branches {
         self.all.get(name).map(|it| it.within.clone()).unwrap_or_default()
     }
 
-    /// Returns `true` if the step has to wait until it is released or roused.
+    /// Returns `true` if the step has to wait until it is released or woken.
     pub fn is_parked(&self, name: &str) -> bool {
         self.all.get(name).is_some_and(|it| it.state != State::Working)
     }
@@ -210,8 +214,9 @@ impl Branches {
         }
     }
 
-    /// Returns `true` if a wait that the store already has can skip its poll, because it joins a line.
-    /// The caller then parks it until its deadline. It is released earlier if it becomes the head.
+    /// Tries to add an already stored wait to a line, and returns `true` if the wait can then skip
+    /// its poll. The caller parks such a wait until its deadline. It is released earlier if it
+    /// becomes the head.
     pub fn line_up(&mut self, name: &str, sources: &[Source]) -> bool {
         let may_skip = self.turn_holder.as_deref() != Some(name)
             && self.all.values().any(|it| it.sources == sources && it.is_in_line());
@@ -232,7 +237,7 @@ impl Branches {
         heads
     }
 
-    /// Releases no queued step until this reopened wait has been polled.
+    /// Keeps all queued steps parked until this reopened wait has been polled.
     pub(super) fn hold_turn(&mut self, name: &str) {
         self.turn_holder = Some(name.into());
     }
@@ -255,8 +260,9 @@ impl Branches {
         self.all.iter().filter(|(_, it)| it.state == State::Waiting)
     }
 
-    /// Returns the time until a sleep or a wait has to be [roused](Self::rouse). If the flow will not
-    /// be suspended soon, it `polls` its waits regularly, because a hint can be lost.
+    /// Returns the time until a sleep or a wait has to be [woken](Self::rouse). Set `polls` if the
+    /// flow will not be suspended soon. Its waits are then polled regularly, because a hint can be
+    /// lost.
     pub fn rest(&self, now: Instant, polls: bool) -> Option<Duration> {
         let missed = self.first_missed().map(|(moment, _)| self.delay(now, moment));
         let live = self.waiting().filter(|(_, it)| it.is_racing || missed.is_none());
@@ -265,7 +271,8 @@ impl Branches {
         live.map(|(_, it)| it.rest(now, polls, &heads)).chain(missed).min()
     }
 
-    /// Lets the sleeps and waits go on whose time has come, and returns them. Missed events go first.
+    /// Wakes the sleeps and waits that are due, and returns their names. Missed events are
+    /// delivered first.
     pub fn rouse(&mut self, now: Instant, polls: bool) -> Vec<Arc<str>> {
         let has_caught_up = self.first_missed().is_none();
         self.rouse_if(now, |it, heads| {
@@ -301,7 +308,7 @@ impl Branches {
         released
     }
 
-    /// Decides for a handler whose branches have all been polled.
+    /// Decides the next action, after all branches of the handler have been polled.
     pub fn advance(&mut self, now: Instant) -> Next {
         self.turn_holder
             .take_if(|name| self.all.get(name).is_none_or(|it| it.state != State::Working));
@@ -329,7 +336,7 @@ impl Branches {
         first.map_or(next, |rank| Next::Release(self.release(|it| it.state == State::Queued(rank))))
     }
 
-    /// Parks a sleep or a wait until the events that came before its own have been passed on.
+    /// Parks a sleep or a wait until all earlier missed events have been delivered.
     pub(super) fn expect(&mut self, name: &str, expected: Expected) {
         if let Some(branch) = self.all.get_mut(name) {
             (branch.state, branch.expected) = (State::Expecting, expected);
@@ -347,14 +354,15 @@ impl Branches {
         timed.min().map(|(moment, _, name)| (moment, name.clone()))
     }
 
-    /// Returns how long a busy handler goes on before it gets a missed event.
+    /// Returns how long to delay a missed event while the handler is busy.
     fn delay(&self, now: Instant, moment: Moment) -> Duration {
         let is_polling = |it: &Branch| it.event_ms.is_some() && it.state == State::Working;
         self.missed.delay(now, moment, self.all.values().any(is_polling))
     }
 
-    /// Releases the steps that have missed nothing, or else the next missed event if it is due. After the
-    /// flow's deadline the events come first, because any other step ends the flow.
+    /// Releases the steps that have no missed event. If there are none, delivers the next missed
+    /// event once it is due. After the flow's deadline, missed events come first, because any other
+    /// step would end the flow.
     fn catch_up(&mut self, now: Instant, is_idle: bool) -> Option<Next> {
         let steps: Vec<_> = self.expecting().map(|(name, it)| (name, &it.expected)).collect();
         if let Some(question) = self.missed.question(&steps) {
@@ -379,7 +387,8 @@ impl Branches {
         Some(Next::Release(released))
     }
 
-    /// Returns `true` if the handler is in some step, and none is working apart from enclosing another.
+    /// Returns `true` if the handler has active steps and none is working. A step that encloses
+    /// another active step does not count as working.
     pub fn is_idle(&self) -> bool {
         let enclosing: BTreeSet<_> = self.all.values().flat_map(|it| &it.within).collect();
         let works = |(name, it): (_, &Branch)| match it.state {
@@ -390,14 +399,16 @@ impl Branches {
         !self.all.is_empty() && !self.all.iter().any(works)
     }
 
-    /// Returns `true` if a timeout should suspend the flow and not fail it: it sleeps, or only waits.
+    /// Returns `true` if a timeout should suspend the flow instead of failing it. That is the case
+    /// if any branch sleeps, or all branches wait.
     pub(super) fn outlasts_timeout(&self) -> bool {
         self.waiting().any(|(_, it)| it.sources.is_empty() && !it.is_racing)
             || (self.waiting().next().is_some() && self.is_idle())
     }
 
-    /// Returns for how much longer an idle flow should stay in memory. `limit` is its timeout, of which
-    /// waiting for the sake of speed may use only a small part, and a grace only the first half.
+    /// Returns how much longer an idle flow should stay in memory. `limit` is the attempt's
+    /// timeout. Staying to reduce latency may use only a small part of the timeout, and a grace
+    /// period only its first half.
     pub(super) fn patience(&self, now: Instant, sight: Sight, limit: Option<Duration>) -> Duration {
         let may_end = |it: &Branch| !it.sources.is_empty() || it.left(now) <= RESIDENCY;
         let run_max = limit.map_or(RESIDENT_RUN_MAX, |limit| RESIDENT_RUN_MAX.min(limit / 64));
@@ -413,8 +424,8 @@ impl Branches {
         patience.saturating_sub(now.saturating_since(self.moved_at)).min(left)
     }
 
-    /// Returns `true` if the timeout `limit` has cut the grace of a branch short, and the flow should
-    /// resume at once to get a new one.
+    /// Returns `true` if the timeout `limit` has cut a branch's grace period short. The flow should
+    /// then resume immediately, with a fresh timeout.
     pub(super) fn is_out_of_time(&self, now: Instant, limit: Option<Duration>) -> bool {
         self.has_advanced && limit.is_some_and(|limit| now >= Instant::ZERO + limit / 2)
     }
@@ -443,7 +454,7 @@ mod tests {
     const NOW: Instant = Instant::ZERO;
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Returns the line `z`, `a`, `b` after a hint.
+    /// Returns a line of the three waits `z`, `a` and `b`, whose signal has been hinted.
     fn line(is_resumed: bool) -> Branches {
         let (mut branches, sources) = (Branches::new(), [Source("signal go".into())]);
         for name in ["z", "a", "b"] {

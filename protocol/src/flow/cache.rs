@@ -1,7 +1,7 @@
-//! Keeps the steps of the flows that a node has resumed lately, so that it reads only their
+//! Caches the steps of recently resumed flows, so that the node reads only their
 //! [changes](crate::store::resume) next time.
 //!
-//! The cache has only what the store has returned, and never what an attempt believes it has written.
+//! The cache holds only data read from the store, never an attempt's own writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,28 +15,28 @@ use crate::store::limits::{CACHED_MS_PER_STEP, CACHED_STEPS_MIN, FLOW_CACHE_BYTE
 use crate::store::resume::{FlowChanges, ResumeFlow};
 use crate::store::runs::StoredFlow;
 
-/// The memory that a step takes apart from its texts.
+/// The memory that a step uses, excluding its strings.
 const STEP_BYTES: usize = 256;
 
-/// A flow as of one read. The default knows nothing.
+/// A snapshot of a flow from one read. The default is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownFlow {
     /// The flow, with all its steps.
     pub flow: StoredFlow,
-    /// The names of its quiet waits.
+    /// The names of the flow's [quiet](crate::store::resume) waits.
     pub quiet: BTreeSet<Arc<str>>,
     token: Option<FencingToken>,
     now_ms: u64,
 }
 
 impl KnownFlow {
-    /// Returns the request for what is missing.
+    /// Returns the request that reads the changes since this snapshot.
     pub fn request(&self, job: JobId) -> ResumeFlow {
         ResumeFlow { job, known: self.token.map(|token| (self.flow.run, token)) }
     }
 
-    /// Adds the response to that request, which was sent under `token`. Returns `false` if another
-    /// request has to follow, because steps were deleted.
+    /// Applies the changes that were read under `token`. Returns `false` if the flow must be read
+    /// again, because steps may have been deleted.
     pub fn update(&mut self, token: FencingToken, changes: FlowChanges) -> bool {
         let FlowChanges { mut flow, is_partial, now_ms, quiet } = changes;
         let earlier = std::mem::take(self);
@@ -89,7 +89,7 @@ struct Entry {
     turn: u64,
 }
 
-/// The flows that a node keeps. Beyond [`FLOW_CACHE_BYTES_MAX`], it drops the least recently used.
+/// A node's cache of flows. Beyond [`FLOW_CACHE_BYTES_MAX`], it evicts the least recently used.
 ///
 /// A flow may finish on any node, so entries also expire.
 #[derive(Debug, Default)]
@@ -101,14 +101,14 @@ pub struct FlowCache {
 }
 
 impl FlowCache {
-    /// Removes and returns what an earlier attempt of `job` has read.
+    /// Removes and returns the snapshot that an earlier attempt of `job` has read.
     pub fn take(&mut self, job: &ClaimedJob) -> KnownFlow {
         let is_earlier =
             |it: &Entry| it.enqueued_ms == job.spec.enqueued_ms && it.known.token < Some(job.token);
         self.remove(job.spec.id).filter(is_earlier).map(|it| it.known).unwrap_or_default()
     }
 
-    /// Keeps what this attempt has read.
+    /// Caches the snapshot that this attempt has read.
     pub fn keep(&mut self, job: &ClaimedJob, known: &KnownFlow) {
         self.remove(job.spec.id);
         while let Some(&(expires_ms, unused)) = self.by_expiry.first()

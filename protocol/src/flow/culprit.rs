@@ -1,7 +1,7 @@
 //! Finds the step at which an attempt has failed.
 //!
-//! Such a step is not stored, because it has to run again. Its name is the last event of the attempt's
-//! log instead, which costs no further write and has no effect on a replay.
+//! The failed step is not stored, because it has to run again. Its name is appended to the
+//! attempt's log instead, which needs no extra write and does not affect a replay.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::store::JobSummary;
 use crate::store::attempts::AttemptRecord;
 
 const TARGET: &str = "meshwork::failed_step";
-/// A handler may return an earlier step's error after it has cleaned up. This many keep their times.
+/// The number of earlier unfinished steps whose run times are kept. A handler may clean up first,
+/// and then return an earlier step's error.
 const SETTLED_MAX: usize = 16;
 
 /// The step at which an attempt has failed.
@@ -21,7 +22,7 @@ const SETTLED_MAX: usize = 16;
 pub struct Culprit {
     /// The name of the step.
     pub step: Arc<str>,
-    /// How long its work ran, if that is known.
+    /// How long the step's work ran, if known.
     pub ran_ms: Option<u64>,
 }
 
@@ -47,7 +48,7 @@ impl Culprit {
 /// The steps at which a running attempt may fail.
 #[derive(Debug, Default)]
 pub struct Suspects {
-    /// The work that has ended without a result.
+    /// The steps whose work has ended without a result.
     pub(super) unfinished: Vec<Culprit>,
     /// The length of `unfinished` when the handler last reached or passed a step.
     settled: usize,
@@ -55,13 +56,13 @@ pub struct Suspects {
 }
 
 impl Suspects {
-    /// Notes that the handler has gone on, so that earlier work was not interrupted.
+    /// Notes that the handler has made progress, which shows that earlier work was not interrupted.
     pub(super) fn go_on(&mut self) {
         self.unfinished.drain(..self.unfinished.len().saturating_sub(SETTLED_MAX));
         self.settled = self.unfinished.len();
     }
 
-    /// Makes `step` the culprit, unless there is one already.
+    /// Records `step` as the failed step, unless one is already recorded.
     pub fn blame(&mut self, step: &str) {
         if self.culprit.is_none() && !step.is_empty() {
             let work = self.unfinished.iter().rfind(|it| *it.step == *step);
@@ -70,7 +71,8 @@ impl Suspects {
         }
     }
 
-    /// Blames the work that a panic or a timeout has dropped first, which is the innermost.
+    /// Blames the innermost step that a panic or a timeout has interrupted, which is the one
+    /// dropped first.
     pub fn blame_interrupted(&mut self) {
         if self.culprit.is_none() {
             self.culprit = self.unfinished.get(self.settled).cloned();

@@ -8,41 +8,43 @@ use crate::job::AttemptEnd;
 use crate::store::limits::RESIDENCY;
 use crate::time::Instant;
 
-/// What the node knows about a flow whose steps all sleep or wait.
+/// The circumstances of a flow whose steps all sleep or wait.
 #[derive(Clone, Copy, Debug)]
 pub struct Idle {
-    /// What the handler awaits outside its steps.
+    /// Whether the handler awaits futures outside its steps.
     pub sight: Sight,
     /// The timeout of the attempt.
     pub limit: Option<Duration>,
     /// Whether the job is cancelled, or its node is shutting down.
     pub is_stopping: bool,
-    /// Whether the store notifies the flow of arrivals.
+    /// Whether the flow gets hints when a signal or a child's outcome arrives.
     pub has_hints: bool,
 }
 
-/// How an idle flow stays in memory.
+/// The plan for keeping an idle flow in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stay {
-    /// How long it waits for an event.
+    /// How long the flow waits for an event.
     pub patience: Duration,
-    /// If the flow should give up its slot meanwhile, how long it then waits for a new one.
+    /// Set if the flow should release its slot while idle. The value is how long it later waits for
+    /// a new slot.
     pub slot_patience: Option<Duration>,
     /// Whether the flow stays even if it has to keep its slot.
     pub may_keep_slot: bool,
-    /// Whether it [polls](Branches::rest) its waits meanwhile.
+    /// Whether the flow regularly [polls](Branches::rest) its waits while idle.
     pub polls: bool,
 }
 
 impl Branches {
-    /// Returns how an idle flow stays in memory, or `None` if it is suspended at once.
+    /// Returns the plan for keeping an idle flow in memory, or `None` if it is suspended at once.
     pub fn stay(&self, now: Instant, idle: Idle) -> Option<Stay> {
         let patience = self.patience(now, idle.sight, idle.limit);
         (!idle.is_stopping && !patience.is_zero()).then_some(Stay {
             patience,
             slot_patience: match idle.sight {
                 Sight::Clear => idle.has_hints.then_some(RESIDENCY),
-                // A hidden branch would lose its progress, so it waits for as long as it takes.
+                // A suspension would lose a hidden branch's progress, so wait for a slot
+                // indefinitely.
                 Sight::Hidden => Some(Duration::MAX),
                 Sight::Foreign => None,
             },
@@ -51,13 +53,14 @@ impl Branches {
         })
     }
 
-    /// Returns the end that suspends the flow, and what that drops until the flow wakes.
+    /// Returns the attempt outcome that suspends the flow, and whether the suspension drops futures
+    /// outside steps.
     ///
     /// Delays count from `store_now`, which differs from `now` if a test has stopped the store's clock.
     pub fn suspend(&self, now: Instant, store_now: Instant, idle: Idle) -> (AttemptEnd, Sight) {
         let is_cut_short = idle.is_stopping || self.is_out_of_time(now, idle.limit);
         if !self.is_idle() || (is_cut_short && idle.sight != Sight::Clear) {
-            // A branch could go on, but not in this attempt.
+            // A branch could make progress, but not in this attempt.
             return (at_once("waiting for a slot"), Sight::Clear);
         }
         let (reason, delay) = self.suspension(store_now).unwrap_or_default();
@@ -69,7 +72,8 @@ impl Branches {
         (AttemptEnd::Snoozed { reason: reason + remark, delay }, idle.sight)
     }
 
-    /// Returns the suspension that replaces a timeout after `limit`, if the flow sleeps or only waits.
+    /// Converts a timeout after `limit` into a suspension, if any branch sleeps or all branches
+    /// wait.
     pub fn on_timeout(&self, store_now: Instant, limit: Duration) -> Option<AttemptEnd> {
         if self.expecting().any(|(_, it)| !it.expected.is_late) {
             return Some(at_once("catching up with missed events"));
@@ -81,7 +85,7 @@ impl Branches {
 }
 
 impl Stop {
-    /// Returns the end of an attempt that stops for this reason.
+    /// Returns the outcome of an attempt that stops for this reason.
     pub fn end(&self) -> AttemptEnd {
         match self {
             Self::Draining | Self::Postponed => at_once("its node is shutting down"),

@@ -29,34 +29,36 @@ use crate::time::{Instant, micros};
 /// The name of the step that holds the deadline of a flow.
 pub const DEADLINE_STEP: &str = "(deadline)";
 
-/// Results that no note mentions are replayed after the others, in the order in which they were stored.
+/// The base rank of results that no note mentions. They are replayed after the noted ones, in the
+/// order in which they were stored.
 const UNNOTED: u64 = 1 << 32;
-/// Sleeps that have ended since the last attempt follow, unless they are [expected](Journal::expect).
+/// The base rank of sleeps that have ended since the last attempt. They follow all results, unless
+/// they are [ordered as missed events](Journal::expect).
 const ELAPSED: u64 = 1 << 33;
 
 /// The kind of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It runs work or starts children.
+    /// Runs work or starts children.
     Work,
-    /// It runs work, and stores a compensation with the result.
+    /// Runs work, and stores a compensation with the result.
     Undoable,
-    /// It only registers a compensation, which a flow may do even while it stops.
+    /// Only registers a compensation, which a flow may do even while it is stopping.
     Compensation,
     /// A sleep of this length.
     Sleep(Duration),
     /// A wait for signals or children.
     Wait,
-    /// It ends the run. It stores no step, so it works at the limits too.
+    /// Ends the run. No step is stored, so this works even if the flow has reached its limits.
     Continue,
 }
 
-/// What a handler finds in a step when its turn has come.
+/// The journal's record of a step that is about to be replayed or run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The step has this result. That of a sleep is empty.
+    /// The step has this result. A sleep's result is empty.
     Result(Arc<str>),
-    /// The step has failed, and is the setback with this number.
+    /// The step has failed. The number identifies the observed failure.
     Failure(Failure, usize),
     /// The sleep is stored, and has this much time left.
     Sleep(Duration),
@@ -64,7 +66,8 @@ pub enum Found {
     New,
 }
 
-/// Why a flow begins no further step. Of several reasons, the last one in this list counts.
+/// The reason why a flow starts no further step. If several apply, the last variant takes
+/// precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stop {
     /// The node is shutting down.
@@ -84,7 +87,8 @@ pub enum Stop {
 /// The kind of an error that is not a business failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A write has failed or is in doubt. The next attempt will know.
+    /// A write has failed or its outcome is unknown. The next attempt reads the outcome from the
+    /// store.
     Store,
     /// The handler has misused a step, or exceeded a limit.
     Mistake,
@@ -92,7 +96,7 @@ pub enum Fault {
     Undecodable,
 }
 
-/// What the node knows when a step is about to begin.
+/// The conditions that decide whether a step may start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Circumstances {
     /// Whether the job has been cancelled.
@@ -124,13 +128,13 @@ pub struct Journal {
     pub fresh_run: u32,
     /// The version of the handler that began the run.
     pub version: u32,
-    /// The steps that the handler is in.
+    /// The handler's active steps.
     pub branches: Branches,
     /// The deadline of the flow, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<u64>,
-    /// Whether a step has made this attempt the job's first.
+    /// Whether a step has reset the job's attempt count, so that this attempt counts as the first.
     pub has_renewed: bool,
-    /// Where the attempt has failed, for operators.
+    /// Tracks the step at which the attempt fails, for operators.
     pub suspects: Suspects,
     steps: BTreeMap<Arc<str>, Entry>,
     history: History,
@@ -138,25 +142,28 @@ pub struct Journal {
     unreplayed: BTreeSet<u64>,
     /// The position of the last stored step, until the handler has reached that step.
     frontier: Option<usize>,
-    /// The work that has followed a setback and left no trace, until the handler has reached it again.
+    /// The steps that an earlier attempt started after an observed failure. Each is removed when
+    /// the handler reaches it again.
     unreached: BTreeSet<Arc<str>>,
-    /// The wait and the error of a signal that does not decode, although an earlier attempt may have accepted it.
+    /// The wait's name and the error, if a signal fails to decode although an earlier attempt may
+    /// have accepted it.
     doubt: Option<(Arc<str>, String)>,
-    /// That wait, if an operator's retry may let the handler go on.
+    /// The wait from `doubt`, if a manual retry may let the handler continue past it.
     overruled: Option<Arc<str>>,
     unsent: Unsent,
     setbacks: Setbacks,
     /// How many failures of each step are in the notes, sent or not.
     failures: BTreeMap<Arc<str>, usize>,
     stop: Option<Stop>,
-    /// Whether an event may have waited for this attempt, so that the later ones may have too.
+    /// Whether the flow may have missed an event before this attempt. Later waits may then have
+    /// missed theirs too.
     is_behind: bool,
     has_compensations: bool,
     /// Whether the first step has to store the version.
     has_new_version: bool,
     /// The size of all results.
     bytes: usize,
-    /// The children of the steps that the attempt has reached.
+    /// The number of children of the steps that the attempt has reached.
     children: usize,
 }
 
@@ -220,7 +227,7 @@ impl Journal {
         self.steps.contains_key(name) || self.history.failures.contains_key(name)
     }
 
-    /// Returns why a handler with this `version` has to leave the flow to another node, if it has to.
+    /// Returns the reason if the flow is too new for this node, whose handler has this `version`.
     pub fn is_too_new(&self, version: u32) -> Option<String> {
         if self.history.is_unreadable {
             return Some("a newer release of meshwork has run this flow; upgrade this node".into());
@@ -239,13 +246,13 @@ impl Journal {
         noted.or(step.result.as_ref().map(|_| UNNOTED + position as u64))
     }
 
-    // The life of a step.
+    // The lifecycle of a step.
 
-    /// Notes that the handler has reached a step inside the steps `within`. If it `takes_turns`, the
-    /// step may be [parked](Branches::is_parked) until those before it are replayed.
+    /// Notes that the handler has reached a step nested in the steps `within`. If `takes_turns` is
+    /// set, the step may be [parked](Branches::is_parked) until earlier steps are replayed.
     ///
     /// # Errors
-    /// Returns a [`StepError`] if the handler cannot have such a step.
+    /// Returns a [`StepError`] if the name is invalid or already used.
     pub fn enter(
         &mut self,
         now: Instant,
@@ -270,7 +277,8 @@ impl Journal {
             (Some(failure), _) => (failure.rank, Some(failure.position)),
             (_, Some(Entry::Passed)) => return Err(StepError::Duplicate(name.into())),
             (_, Some(Entry::Stored(step, position))) => {
-                // Once it has its answer, the wait's position would rank it before later results.
+                // Store the order explicitly. Once answered, the wait would otherwise be ranked by
+                // its position, ahead of results stored after it.
                 if !step.awaits.is_empty() && self.frontier != Some(*position) {
                     self.unsent.hurry();
                 }
@@ -282,7 +290,7 @@ impl Journal {
                 };
                 (self.rank(step, *position).unwrap_or(unnoted), Some(*position))
             }
-            // The steps inside it may have missed events.
+            // The nested steps may have missed events.
             _ if self.history.enclosures.contains_key(name) => (ELAPSED, None),
             _ => (self.history.ranks.get(name).copied().unwrap_or(NEW), None),
         };
@@ -302,8 +310,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Puts a sleep or a wait that was just entered in line with the events that the flow has missed, if it
-    /// may have missed one itself. `sources` are those that may be ready.
+    /// Orders a newly entered sleep or wait among the flow's missed events, if its own event may
+    /// already have happened. `sources` lists the sources that may be ready.
     pub fn expect(&mut self, name: &str, sources: Vec<Source>, unix_ms: u64) {
         let is_late = self.is_late(unix_ms);
         let is_overdue = match self.steps.get(name) {
@@ -320,7 +328,7 @@ impl Journal {
         }
     }
 
-    /// Takes the store's answer to a [question](super::Next::Ask).
+    /// Records the store's response to a [query for event times](super::Next::Ask).
     pub fn learn(&mut self, question: Question, events: StoreResult<Events>) {
         match events {
             Ok(events) => self.branches.missed.learn(question, events),
@@ -337,7 +345,7 @@ impl Journal {
         self.branches.all.get(name)?.event_ms
     }
 
-    /// Returns what the handler finds in a step whose turn has come.
+    /// Returns whether a step that is no longer parked is replayed, and with what, or has to run.
     ///
     /// # Errors
     /// Returns a [`StepError`] if the step can neither run nor be replayed.
@@ -413,13 +421,14 @@ impl Journal {
         }
     }
 
-    /// Leaves a trace of an [undoable](Kind::Undoable) step whose work is about to begin.
+    /// Records that the work of an [undoable](Kind::Undoable) step is about to start.
     pub fn begin_undoable(&mut self, name: &str) {
         self.history.unfinished.entry(name.into()).or_default().push(0);
         self.unsent.push(Note::Began(name.into()));
     }
 
-    /// Removes that trace, because the work has not begun or has returned an error.
+    /// Reverts [`begin_undoable`](Self::begin_undoable), because the work never started or returned
+    /// an error.
     pub fn abort_undoable(&mut self, name: &str) {
         self.history.unfinished.get_mut(name).and_then(Vec::pop);
         self.unsent.push(Note::Aborted(name.into()));
@@ -442,12 +451,12 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the size that further results may have together.
+    /// Returns the number of bytes left for further results.
     pub fn room(&self) -> usize {
         STEP_RESULTS_BYTES_MAX.saturating_sub(self.bytes)
     }
 
-    /// Counts the result that the store has given a wait.
+    /// Adds a wait's answer to the total size of the results.
     pub fn received(&mut self, answer: &str) {
         self.bytes += counted_bytes(answer);
     }
@@ -471,7 +480,8 @@ impl Journal {
         self.history.unfinished.remove(name);
     }
 
-    /// Parks a sleep or a wait for at most `length`. One that `is_racing` keeps the flow in memory.
+    /// Parks a sleep or a wait for at most `length`. If `is_racing` is set, the flow stays in
+    /// memory.
     pub fn wait(&mut self, now: Instant, name: &str, length: Duration, is_racing: bool) {
         self.history.ranks.remove(name);
         self.branches.wait(now, name, length, is_racing);
@@ -519,7 +529,7 @@ impl Journal {
 
     // Stopping.
 
-    /// Adds a reason to begin no further step. The first fault of a kind is the one to report.
+    /// Adds a reason to start no further step. Among faults of the same kind, the first is kept.
     pub fn stop(&mut self, stop: Stop) {
         match (&self.stop, &stop) {
             (Some(Stop::Fault(known, _)), Stop::Fault(new, _)) if known >= new => {}
@@ -555,7 +565,7 @@ impl Journal {
     }
 }
 
-/// Iterates over the outcomes in a result that are not successes.
+/// Iterates over the unsuccessful children's outcomes in a step's result.
 fn failed_outcomes(result: &str) -> impl Iterator<Item = &str> {
     let answer = Some(result).filter(|it| it.starts_with(r#"{"source":"children "#));
     let arrival = answer.and_then(|json| serde_json::from_str::<Arrival<'_>>(json).ok());

@@ -1,4 +1,4 @@
-//! Detects values that JSON would change.
+//! Detects values that a round trip through JSON would change.
 //!
 //! JSON writes `Some(())`, `Some(None)` and `Some(f64::NAN)` as `null`, which reads back as `None`. The
 //! types need not implement `PartialEq`, so the check counts each `Some` before and afterwards.
@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
-/// Returns what `json`, the text of `value`, decodes to.
+/// Decodes `json`, which is the serialized `value`.
 ///
 /// # Errors
 /// Returns an error if the text does not decode, or a `Some` has become `None`.
@@ -16,7 +16,8 @@ pub fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Resu
     serde_json::from_str(json)
 }
 
-/// Checks that `json`, the text of `value`, keeps every `Some`, if it decodes at all.
+/// Checks that decoding `json`, the serialized `value`, preserves every `Some`. Passes if `json`
+/// does not decode.
 ///
 /// # Errors
 /// Returns an error if a `Some` has become `None`.
@@ -44,7 +45,7 @@ struct Counter {
     somes: usize,
     /// The number of `Some`s before the latest leaf.
     settled: usize,
-    /// Whether the first leaf of any `Some` is null. Other values need not be decoded.
+    /// Whether the first leaf of any `Some` is null. If not, the check need not decode the value.
     is_suspect: bool,
 }
 

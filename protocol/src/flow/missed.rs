@@ -1,8 +1,8 @@
 //! Orders the events that a flow has missed while it was suspended.
 //!
-//! A flow can wake late, behind a backlog or after a pause. Its sleeps and waits then end in the order in
-//! which their events happened. Each event follows the one before at their original distance, or as soon
-//! as the handler has nothing else to do.
+//! A flow can wake late, behind a backlog or after a pause. Its sleeps and waits then end in the
+//! order in which their events happened. The events are delivered at their original intervals, or
+//! sooner if the handler is idle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,17 +14,18 @@ use crate::store::mailbox::Source;
 use crate::store::resume::{Events, ReadEvents};
 use crate::time::Instant;
 
-/// The wall-clock time of an event in milliseconds, and its place among the events of that time.
+/// The wall-clock time of an event in milliseconds, and a tie-breaker among simultaneous events.
 pub(super) type Moment = (u64, usize);
 
-/// What may have ended a sleep or a wait before the handler reached it.
+/// The events that may have ended a sleep or a wait before the handler reached it.
 #[derive(Debug, Default)]
 pub(super) struct Expected {
     /// The sources that may be ready.
     pub(super) sources: Vec<Source>,
     /// Whether the step's own deadline has passed.
     pub(super) is_overdue: bool,
-    /// Whether the flow's deadline has passed, so that the time matters even without another branch.
+    /// Whether the flow's deadline has passed. The event's time then matters even if there is only
+    /// one branch.
     pub(super) is_late: bool,
 }
 
@@ -36,24 +37,25 @@ pub struct Question {
 }
 
 impl Question {
-    /// Returns the request that answers it.
+    /// Returns the store request that reads the times.
     pub fn request(&self, job: JobId) -> ReadEvents {
         let sources = self.sources.iter().cloned().collect();
         ReadEvents { job, sources, steps: self.steps.clone() }
     }
 }
 
-/// The times that the attempt has read. Everything that it has asked about has an entry.
+/// The event times that the attempt has read. Every queried source and step has an entry, even if
+/// it has no event.
 #[derive(Debug, Default)]
 pub(super) struct Missed {
     arrivals: BTreeMap<Source, VecDeque<Moment>>,
     deadlines: BTreeMap<Arc<str>, Option<Moment>>,
-    /// The time of the latest event that the handler has got, and when it got it.
+    /// The wall-clock time of the latest delivered event, and when it was delivered.
     latest: Option<(u64, Instant)>,
 }
 
 impl Missed {
-    /// Returns what has to be read before any of these steps goes on.
+    /// Returns the query for the event times that are needed before any of these steps proceeds.
     pub(super) fn question(&self, steps: &[(&Arc<str>, &Expected)]) -> Option<Question> {
         let mut question = Question::default();
         for (name, it) in steps.iter().filter(|(_, it)| it.is_late || steps.len() > 1) {
@@ -72,22 +74,23 @@ impl Missed {
         for (nth, (source, at_ms)) in events.arrivals.into_iter().enumerate() {
             self.arrivals.entry(source).or_default().push_back((at_ms, nth));
         }
-        // As within one wait, an arrival at the time of a deadline has met it.
+        // An arrival wins a tie with a deadline, as it does within a single wait.
         for (step, at_ms) in events.deadlines {
             self.deadlines.insert(step, Some((at_ms, usize::MAX)));
         }
     }
 
-    /// Returns the first event that ends a step, if it is known to have one.
+    /// Returns the time of the earliest known event that ends a step.
     pub(super) fn moment(&self, name: &str, expected: &Expected) -> Option<Moment> {
         let arrivals = expected.sources.iter().filter_map(|it| self.arrivals.get(it)?.front());
         arrivals.chain(self.deadlines.get(name).into_iter().flatten()).min().copied()
     }
 
-    /// Returns how long a busy handler goes on before it gets this event.
+    /// Returns how long to delay this event while the handler is busy.
     ///
-    /// While the wait of an earlier event `is_polling`, that is only a grace. The wait may be in a stream
-    /// that the handler will not poll again before it has this event.
+    /// `is_polling` means that the wait of an earlier event is still polling. The delay is then
+    /// only a grace period, because that wait may be in a stream that the handler polls only after
+    /// this event.
     pub(super) fn delay(&self, now: Instant, (at_ms, _): Moment, is_polling: bool) -> Duration {
         self.latest.map_or(Duration::ZERO, |(latest_ms, since)| {
             let distance = Duration::from_millis(at_ms.saturating_sub(latest_ms));
@@ -96,7 +99,7 @@ impl Missed {
         })
     }
 
-    /// Notes that a step gets this event. Only a signal is used up by that.
+    /// Notes that this event is delivered to a step. Only signals are consumed by delivery.
     pub(super) fn pass(&mut self, now: Instant, expected: &Expected, moment: Moment) {
         self.latest = Some((self.latest.map_or(moment.0, |(ms, _)| ms.max(moment.0)), now));
         for source in expected.sources.iter().filter(|it| it.signal_name().is_some()) {

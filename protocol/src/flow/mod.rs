@@ -7,7 +7,7 @@
 //!   new work begins while a branch could still replay one (`branches.rs`).
 //! - Events that happened during a suspension reach the handler in their order (`missed.rs`).
 //! - Before new work begins, everything that led to it is stored (`notes.rs`).
-//! - A failed attempt forgets the failures that caused it, and no others (`setbacks.rs`).
+//! - A failed attempt forgets the failures that caused it, and no others (`observed_failures.rs`).
 //! - The flow is suspended only when every branch is in a sleep or a wait, and is stopped only between
 //!   steps (`idle.rs`).
 //!

@@ -1,4 +1,5 @@
-//! The log of what a flow's results do not show: handled failures, and the order of concurrent steps.
+//! A flow's *notes* log the facts that its results do not show: handled failures, and the order of
+//! concurrent steps.
 //!
 //! Notes are stored in batches. Each batch is a step with a reserved name, whose result is a JSON array.
 //! A flow whose steps succeed one after another stores none.
@@ -14,7 +15,7 @@ use crate::store::{SaveStep, StepRecord, StepValue};
 /// A handler cannot use this name, because of its control character.
 const PREFIX: &str = "\u{1}notes ";
 
-/// What a batch costs apart from its text, which bounds the number of batches.
+/// The fixed overhead counted for each batch, which bounds the number of batches.
 const BATCH_BYTES: usize = 256;
 
 pub(super) const UNFINISHED: &str =
@@ -36,13 +37,13 @@ pub(super) fn may_forget(step: &StepRecord) -> bool {
 pub struct Failure {
     /// The error message.
     pub message: String,
-    /// What the error does if the handler returns it.
+    /// How the attempt ends if the handler returns this error.
     pub kind: FailureKind,
     /// The requested delay before the job runs again.
     pub delay_ms: Option<u64>,
 }
 
-/// What an error does if the handler returns it.
+/// The way an attempt ends if its handler returns the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "named like the variants of `AttemptEnd`")]
@@ -53,7 +54,8 @@ pub enum FailureKind {
     Permanent,
 }
 
-/// The time of a failed step's work, for operators. Its batch may be stored much later.
+/// The timing of a failed step's work, for operators. The batch's own time is no substitute,
+/// because it may be stored much later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WorkTime {
     pub(super) ended_ms: u64,
@@ -76,7 +78,7 @@ pub(super) enum Note {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         work: Option<WorkTime>,
     },
-    /// The handler went on to the work of `step` after the setback of the step `after`.
+    /// The handler started the work of `step` after it observed the failure of the step `after`.
     Followed { after: Arc<str>, step: Arc<str> },
     /// The first step inside this one is about to begin.
     Encloses(Arc<str>),
@@ -92,34 +94,34 @@ pub(super) enum Note {
     AttemptFailed,
     /// The work of a step with a compensation is about to begin.
     Began(Arc<str>),
-    /// That work has returned an error, so it needs no compensation.
+    /// The work of a step with a compensation has returned an error, so it needs no compensation.
     Aborted(Arc<str>),
 }
 
 /// A failure that an earlier attempt has stored.
 #[derive(Debug)]
 pub(super) struct StoredFailure {
-    /// Its place in the order of the replay.
+    /// The failure's position in the replay order.
     pub(super) rank: u64,
-    /// The position of its batch among the job's steps.
+    /// The position of the failure's batch among the job's steps.
     pub(super) position: usize,
     pub(super) failure: Failure,
     pub(super) is_mistake: bool,
     work: Option<WorkTime>,
-    /// Whether an attempt has failed since.
+    /// Whether an attempt has failed since this failure was noted.
     pub(super) is_stale: bool,
 }
 
-/// What the stored notes amount to.
+/// The state that results from applying all stored notes.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The places of results in the order of the replay.
+    /// The position of each result in the replay order.
     pub(super) ranks: BTreeMap<Arc<str>, u64>,
     pub(super) failures: BTreeMap<Arc<str>, VecDeque<StoredFailure>>,
     pub(super) malformed: BTreeMap<Arc<str>, Arc<str>>,
-    /// The work that has followed the setback of each step.
+    /// For each step whose failure the handler observed, the step that it started next.
     pub(super) followers: BTreeMap<Arc<str>, Arc<str>>,
-    /// For each step that encloses others, the position from which those are stored.
+    /// For each enclosing step, the first position at which its nested steps are stored.
     pub(super) enclosures: BTreeMap<Arc<str>, usize>,
     pub(super) rejected: BTreeSet<Arc<str>>,
     /// The position of the last `Unhandled` note of each wait.
@@ -168,7 +170,7 @@ impl History {
                 self.followers.remove(&step);
                 self.failures.remove(&step);
             }
-            // A wait that gets the same outcome again has to keep its place.
+            // Keep the wait's rank, because it may get the same outcome again.
             Note::Reopened { malformed: None, .. } => {}
             Note::Reopened { step, malformed: Some(answer) } => {
                 self.followers.remove(&step);
@@ -189,11 +191,11 @@ impl History {
 /// The notes that an attempt has not sent to the store yet.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// Each with whether it has to be stored before new work begins.
+    /// The notes. The flag is set if the note must be stored before new work starts.
     notes: Vec<(Note, bool)>,
     /// The number of batches that were stored or sent.
     pub(super) batches: usize,
-    /// The size of those batches.
+    /// The total size of the stored and sent batches.
     pub(super) bytes: usize,
 }
 
@@ -213,7 +215,7 @@ impl Unsent {
         self.notes.push((Note::Passed(step), is_concurrent));
     }
 
-    /// Has all notes stored before new work begins.
+    /// Requires all current notes to be stored before new work starts.
     pub(super) fn hurry(&mut self) {
         self.notes.last_mut().into_iter().for_each(|(_, is_urgent)| *is_urgent = true);
     }
@@ -260,14 +262,14 @@ pub fn listed(steps: &[StepRecord]) -> Vec<StepRecord> {
     positioned(steps).into_iter().map(|(_, step, _)| step).collect()
 }
 
-/// Returns the stored name from which a rewind has to discard steps, so that the [listed] step `name`
-/// runs again with the steps inside it.
+/// Returns the name of the first stored step that a rewind must discard to rerun the [listed] step
+/// `name` and its nested steps.
 pub fn rewind_point(steps: &[StepRecord], name: &str) -> Option<Arc<str>> {
     let found = placed(steps).into_iter().find(|it| *it.step.name == *name)?;
     Some(steps.get(found.rewinds_from)?.name.clone())
 }
 
-/// A [listed] step, with positions among the stored ones.
+/// A [listed] step, with its position among the stored steps.
 pub(super) struct Placed {
     pub(super) step: StepRecord,
     pub(super) position: usize,
@@ -280,7 +282,8 @@ pub(super) struct Placed {
 pub(super) fn placed(steps: &[StepRecord]) -> Vec<Placed> {
     let enclosures = History::of(steps).enclosures;
     let place = |(position, step, work): (usize, StepRecord, _)| {
-        // An unfinished step runs again anyway. Its batch has its trace, and the failures that led to it.
+        // An unfinished step runs again anyway. Keep its batch, which records its start and the
+        // failures before it.
         let is_unfinished = step.error.as_deref() == Some(UNFINISHED);
         let inner = enclosures.get(&step.name).copied().unwrap_or(usize::MAX);
         Placed {

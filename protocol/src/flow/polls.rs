@@ -1,4 +1,4 @@
-//! Decides which waits can do without their first poll.
+//! Decides which waits can skip their first poll.
 //!
 //! - A [quiet](crate::store::resume) wait is polled only after a hint, or at its deadline.
 //! - A wait for children that have only just been started is *postponed*, so that one poll usually both
@@ -15,14 +15,14 @@ use crate::store::limits::{FIRST_POLL_DELAY, WAIT_SNOOZE};
 use crate::store::mailbox::Source;
 use crate::time::Instant;
 
-/// What an attempt knows about the sources that are not ready, by their [digests](Source::digest).
+/// Tracks the sources that an attempt knows are not ready, by their [digests](Source::digest).
 #[derive(Debug, Default)]
 pub struct Polls {
     /// The open waits that the handler has not reached, quiet or not.
     open: BTreeMap<Arc<str>, StepRecord>,
     /// The quiet waits that the handler has not reached.
     quiet: BTreeMap<Arc<str>, StepRecord>,
-    /// Their sources, unless a hint has named them since.
+    /// The sources of the quiet waits, except those that have been hinted since.
     unready: BTreeSet<u32>,
     /// When the first poll is due for the children that this attempt has started.
     children: BTreeMap<u32, Instant>,
@@ -48,7 +48,7 @@ impl Polls {
         }
     }
 
-    /// Notes that the attempt is about to start children, and will get their hint.
+    /// Notes that the attempt is about to start children, and will get a hint when they finish.
     pub fn starting(&mut self, now: Instant, children: &Source) {
         self.children.insert(children.digest(), now + FIRST_POLL_DELAY);
     }
@@ -65,7 +65,7 @@ impl Polls {
         sources.iter().filter(|it| !is_unready(it.digest())).cloned().collect()
     }
 
-    /// Returns how long a wait that the handler has just reached needs no poll, unless it gets a hint.
+    /// Returns how long a newly reached wait can delay its poll, unless it gets a hint.
     pub fn delay(
         &mut self,
         now: Instant,
@@ -84,15 +84,15 @@ impl Polls {
                 Duration::ZERO
             };
         }
-        // A timeout counts from the first poll.
+        // A wait with a timeout is never postponed, because the timeout starts at the first poll.
         let due = sources.iter().map(|it| self.children.get(&it.digest())).min().flatten();
         let Some(due) = due.filter(|_| !has_timeout) else { return Duration::ZERO };
         self.postponed.insert(name.into(), sources[0].digest());
         due.saturating_since(now)
     }
 
-    /// Returns the time that a wait has left when the handler first reaches it, if it has any and the
-    /// store has the wait with these sources.
+    /// Returns the remaining time of a stored wait when the handler first reaches it. Returns
+    /// `None` if the wait has expired, or is not stored with these sources.
     pub fn take_open(&mut self, now: Instant, name: &str, sources: &[Source]) -> Option<Duration> {
         let stored = self.open.remove(name)?;
         let left = stored.wakes_in.unwrap_or(WAIT_SNOOZE);

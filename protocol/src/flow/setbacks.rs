@@ -1,26 +1,28 @@
 //! Finds the failures that have caused an error of the handler.
 //!
-//! A *setback* is anything that the handler got and may have turned into its own error. To retry one
-//! that the handler has dealt with could pay twice, so a setback is blamed only on evidence:
+//! An *observed failure* is any failure that the handler received and may have turned into its own
+//! error. Retrying one that the handler has already handled could, for example, pay twice. An
+//! observed failure is therefore blamed only if:
 //!
-//! - the error is the setback's own, or was created before the handler did anything else;
-//! - or the handler has reached no step since;
-//! - or, if neither finds any, it is the latest setback that the error's message quotes. The failure of
-//!   a step also has to be formatted just before, because unrelated errors often have the same text.
+//! - the handler's error is that same failure, or was created directly after it;
+//! - or the handler has reached no step since the failure;
+//! - or neither rule finds a cause, and it is the latest failure that the error's message quotes. A
+//!   step's failure must also have been formatted just before, because unrelated errors often have
+//!   the same text.
 
 use std::sync::Arc;
 
-/// Where an error comes from. The numbers identify the setbacks of one attempt.
+/// The origin of an error. The numbers identify the observed failures of one attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
     /// Nothing is known.
     #[default]
     Unknown,
-    /// A step has returned this very error.
+    /// The error is this observed failure itself, as a step returned it.
     Setback(usize),
-    /// The handler created the error right after this setback, as `map_err` does.
+    /// The handler created the error right after this observed failure, as `map_err` does.
     After(usize),
-    /// The handler created the error right after it had read the message of this setback.
+    /// The handler created the error right after reading the message of this observed failure.
     Quoting(usize),
 }
 
@@ -43,9 +45,9 @@ pub(super) struct Setback {
     pub(super) cause: Cause,
     /// The enclosing steps.
     pub(super) within: Vec<Arc<str>>,
-    /// Whether an earlier run of the handler got it first.
+    /// Whether the failure is replayed from an earlier attempt.
     pub(super) is_replayed: bool,
-    /// Whether it may be out of date, so that it should not use up an attempt.
+    /// Whether the failure may be out of date, in which case it should not use up an attempt.
     pub(super) is_stale: bool,
     pub(super) is_mistake: bool,
 }
@@ -58,11 +60,12 @@ impl Setback {
 
 #[derive(Debug, Default)]
 pub(super) struct Setbacks {
-    /// `None` once the setback is blamed.
+    /// The observed failures, by number. An entry becomes `None` once it is blamed.
     all: Vec<Option<Setback>>,
-    /// The number of setbacks when the handler last reached a step, sleep or wait.
+    /// The number of observed failures when the handler last reached a step, sleep or wait.
     before_any: usize,
-    /// The same without waits. A handler may collect several outcomes before it looks at them.
+    /// Like `before_any`, but ignoring waits, because a handler may collect several outcomes before
+    /// it inspects them.
     before_work: usize,
 }
 
@@ -76,7 +79,7 @@ impl Setbacks {
         self.all.iter().flatten()
     }
 
-    /// Iterates over the setbacks since the handler last reached a step other than a wait.
+    /// Iterates over the failures observed since the handler last reached a step other than a wait.
     pub(super) fn latest(&self) -> impl Iterator<Item = &Setback> {
         self.all[self.before_work..].iter().flatten()
     }
@@ -89,16 +92,18 @@ impl Setbacks {
         }
     }
 
-    /// Returns `origin`, unless it is a setback that is not wanted.
+    /// Returns `origin`, or `Unknown` if it is an observed failure that `is_wanted` rejects.
     pub(super) fn restrict(&self, origin: Origin, is_wanted: impl Fn(&Setback) -> bool) -> Origin {
         let Origin::Setback(nth) = origin else { return origin };
         let setback = self.all.get(nth).and_then(Option::as_ref);
         if setback.is_some_and(is_wanted) { origin } else { Origin::Unknown }
     }
 
-    /// Removes and returns the causes of an error. Indirect evidence counts only against a suspect.
+    /// Removes and returns the causes of an error. Indirect evidence applies only to failures for
+    /// which `is_suspect` holds.
     ///
-    /// A mistake stays one only if the error passes it on. Otherwise the handler has decided to fail.
+    /// A cause still counts as a mistake only if the error quotes it. Otherwise the handler has
+    /// chosen to fail.
     pub(super) fn blame(
         &mut self,
         origin: Origin,

@@ -135,7 +135,8 @@ fn a_handled_failure_is_forgotten_only_if_it_ends_an_attempt() {
     assert_eq!(listed(&stored)[0].error.as_deref(), Some("declined"));
     assert_eq!(rewind_point(&stored, "card"), Some(stored[0].name.clone()));
 
-    // The wallet has paid, so an error before its replay is no reason to try the card again.
+    // The fallback payment by wallet is stored, so an error before its replay must not retry the
+    // card.
     let expected = [
         (Origin::After(0), r#"["attempt_failed"]"#),
         (Origin::Setback(0), r#"[{"retried":"card"}]"#),

@@ -1,4 +1,4 @@
-//! Decides how long a job that one node cannot decode is left to the others.
+//! Decides how long other nodes may try a job that one node cannot decode.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use crate::store::limits::{
 
 const PREFIX: &str = "(undecodable at step ";
 
-/// What a node cannot decode.
+/// The data that a node cannot decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undecodable {
     /// The job's arguments or steps.
     Job,
     /// A signal that the job has received.
     Signal,
-    /// Such a signal, with an unread one of the same name behind it that decodes and may be its correction.
+    /// A received signal that may have been corrected: a later, unread signal of the same name does
+    /// decode.
     FollowedSignal,
 }
 
@@ -26,8 +27,8 @@ pub(super) fn is_deadline(step: &StepRecord) -> bool {
     step.name.starts_with(PREFIX)
 }
 
-/// Returns the name of the step that holds the deadline of an undecodable job with these steps. A job
-/// that has got further since an earlier deployment gets a new one.
+/// Returns the name of the step that stores an undecodable job's deadline. The name depends on the
+/// job's progress, so a job that has advanced since an earlier deployment gets a new deadline.
 pub fn undecodable_step(steps: &[StepRecord], what: Undecodable) -> String {
     let passed =
         steps.iter().filter(|it| !is_deadline(it) && !is_notes(it) && it.awaits.is_empty());
@@ -35,7 +36,7 @@ pub fn undecodable_step(steps: &[StepRecord], what: Undecodable) -> String {
     format!("{PREFIX}{}{suffix})", passed.count())
 }
 
-/// Returns how long nodes pass on `job` if they cannot decode it.
+/// Returns how long nodes keep handing `job` to each other if they cannot decode it.
 pub fn undecodable_patience(job: &JobSpec, what: Undecodable) -> Duration {
     match what {
         Undecodable::FollowedSignal => UNDECODABLE_SIGNAL_PATIENCE,
@@ -51,7 +52,7 @@ pub fn undecodable_delay(
     left: Duration,
 ) -> Option<Duration> {
     let delay = patience.saturating_sub(left) / 4;
-    // Only an attempt finds a signal that has followed.
+    // Retry sooner for a signal, because only an attempt can notice a corrected signal.
     let max = Duration::from_secs(if what == Undecodable::Job { 30 } else { 5 });
     (!left.is_zero()).then(|| delay.clamp(Duration::from_millis(100), max))
 }

@@ -1,4 +1,4 @@
-//! The publisher's side: which peers subscribe to what, and how much each may be sent.
+//! The publisher's side: tracks the peers' subscriptions and each peer's flow-control window.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,7 +24,7 @@ struct Peer {
     sent_bytes: u64,
     probed_bytes: u64,
     confirmed_bytes: u64,
-    /// Whether it may have missed messages that no later frame has revealed.
+    /// Whether the peer may have missed messages, and has not been notified of the gap.
     is_behind: bool,
     /// For each unconfirmed frame: `sent_bytes` after it, its tenant and its size.
     frames: VecDeque<(u64, Option<Tenant>, u64)>,
@@ -32,7 +32,8 @@ struct Peer {
 }
 
 impl Peer {
-    /// Counts a frame as sent, unless its tenant already uses as much of the window as is still free.
+    /// Counts a frame as sent. Returns `false` instead if the tenant's unconfirmed bytes have
+    /// reached the free space in the window.
     fn admit(&mut self, tenant: Option<Tenant>, bytes: u64) -> bool {
         let free = (2 * WINDOW_BYTES).saturating_sub(self.sent_bytes - self.confirmed_bytes);
         if self.unconfirmed_bytes.get(&tenant).copied().unwrap_or(0) >= free {
@@ -62,7 +63,7 @@ pub(super) struct Audience {
     sweep_at: Instant,
     /// The hashes of the topics on which this process has published.
     used: BTreeSet<u16>,
-    /// Once the node is stopping: the peers that have yet to confirm, and how many bytes.
+    /// Set once the node is stopping: the byte count that each remaining peer has yet to confirm.
     closing: Option<BTreeMap<NodeId, u64>>,
     pub(super) dropped: usize,
 }
@@ -99,7 +100,8 @@ impl Audience {
                 positions.push((subject, known.next));
                 continue;
             }
-            // The registrations of the peer's previous process may not have expired yet.
+            // Allow twice the limit, because the registrations of the peer's previous process may
+            // not have expired yet.
             if peer.registrations >= 2 * TENANT_SHARES * SUBJECTS_MAX || subject.check().is_err() {
                 continue;
             }
@@ -129,7 +131,8 @@ impl Audience {
         self.closing.is_some()
     }
 
-    /// Sends the last positions to the subscribers of topics. The others can read the store.
+    /// Sends the final positions to the subscribers of topics. Subscribers of other subjects can
+    /// read the store.
     pub(super) fn close(&mut self, effects: &mut Effects) {
         let topics = self.subjects.iter().filter(|(it, _)| matches!(it, Subject::Topic(..)));
         let nodes: BTreeSet<NodeId> = topics.flat_map(|(_, it)| it.keys().cloned()).collect();
@@ -203,7 +206,8 @@ impl Audience {
         }
     }
 
-    /// Opens the window. A peer that has caught up is shown what it has missed.
+    /// Frees the confirmed part of a peer's window. A peer that has caught up is sent the current
+    /// positions, which reveal any gaps.
     pub(super) fn confirm(&mut self, node: &NodeId, bytes: u64, effects: &mut Effects) {
         self.stop_awaiting(node, bytes, effects);
         let Some(peer) = self.peers.get_mut(node) else { return };

@@ -1,6 +1,7 @@
 //! The updates of one subject that some subscriber of this process has not read yet.
 //!
-//! Subscribers share one copy, and each has only a [`Cursor`]. One that falls too far behind skips to the end.
+//! Subscribers share one copy of the updates, and each has only a [`Cursor`]. A subscriber that
+//! falls too far behind skips to the end.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use super::subject::Subject;
 struct Entry<M> {
     update: Update<Arc<[M]>>,
     bytes: usize,
-    /// The number of events up to and including this entry, with the missed ones.
+    /// The number of events up to and including this entry, counting missed events.
     events: u64,
     unread_by: usize,
 }
 
-/// A subscriber's place in a [`Backlog`].
+/// A subscriber's position in a [`Backlog`].
 pub struct Cursor<M> {
     /// The first snapshot, if the subject had one when the subscriber joined.
     snapshot: Option<Arc<[M]>>,

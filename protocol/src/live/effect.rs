@@ -10,8 +10,8 @@ use crate::store::turns::StateKey;
 /// The next deliveries for the subscribers of a subject. `L` is a list of messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update<L = Vec<Payload>> {
-    /// The beginning, or a gap of at least this many events. The list ends with the snapshot, which is
-    /// an actor's record or else empty.
+    /// The start of the subscription, or a gap of at least this many events. The list ends with the
+    /// snapshot, which is the record for an actor and empty for other subjects.
     Reset(u64, L),
     /// The next events, at least one.
     Events(L),
@@ -24,18 +24,18 @@ pub enum Effect {
     Send(NodeId, Frame),
     /// Append to the backlog of this process's subscribers.
     Deliver(Subject, Update),
-    /// Whether other processes subscribe to the subject from now on.
+    /// Record whether other processes now subscribe to the subject.
     Wanted(Subject, bool),
-    /// Messages on topics with this [hash](Subject::topic_hash) may be discarded from now on, if they have
-    /// no subscribers. Until then, the hub must get them all.
+    /// From now on, publishers may discard messages on topics with this [hash](Subject::topic_hash)
+    /// that have no subscribers. Before this effect, the hub must receive every such message.
     Used(u16),
     /// The peers have received this node's last messages, or cannot be reached.
     Closed,
     /// List the other live nodes.
     FindPeers,
-    /// Read the states of these actors, or of the first few.
+    /// Read the states of these actors. The response may cover only a prefix of them.
     Read(Vec<StateKey>),
-    /// Whether a node has confirmed the forwarded message with this number.
+    /// Report whether a node has confirmed the forwarded message with this number.
     Forwarded(u64, bool),
 }
 

@@ -25,7 +25,7 @@ pub enum LiveError {
     /// The message cannot be serialized. The value is the reason.
     #[error("the message cannot be serialized as JSON: {0}")]
     NotJson(String),
-    /// The actor's state is not one of this type and format. The value is the reason.
+    /// The actor's state does not match this type and format. The value is the reason.
     #[error("the actor's state cannot be decoded: {0}")]
     NotDecoded(String),
     /// The node's queue has no room for more messages of this tenant.

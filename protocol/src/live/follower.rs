@@ -1,8 +1,9 @@
 //! Puts the announced changes of one actor into the order of their commits.
 //!
-//! Any node may commit a turn, and versions are random. A change is therefore delivered only if it replaces
-//! the version that the subscribers have. The store decides all other cases. Version 0, which means
-//! no state, can recur, so its successor must also lead to a state that was read.
+//! Any node may commit a turn, and versions are random. A change is therefore delivered only if it
+//! replaces the version that the subscribers have. All other cases are resolved by reading the
+//! store. Version 0 (no state) can recur, so a change from version 0 is delivered only if it leads
+//! to a state that was read.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::time::Instant;
 #[derive(Debug)]
 struct Pending {
     change: Change,
-    /// Whether it arrived before the last read began, so that the state read includes it.
+    /// Whether the change arrived before the last read started. If so, that read includes it.
     is_covered: bool,
 }
 
@@ -23,9 +24,11 @@ struct Pending {
 enum Phase {
     #[default]
     Following,
-    /// Has the versions that were replaced since the read began, one of which it may return.
+    /// A read is in flight. Lists the versions replaced since it started, because it may return one
+    /// of them.
     Reading(Vec<i64>),
-    /// Waits until this time for the changes that lead to the state read.
+    /// A read has returned this state. The follower waits until the deadline for the changes that
+    /// lead to it.
     CatchingUp(State, Instant),
 }
 
@@ -71,7 +74,7 @@ impl Follower {
     }
 
     pub(super) fn end_read(&mut self, now: Instant, state: Option<State>) {
-        // The read may be that of an earlier subscription.
+        // The read may belong to an earlier subscription.
         let Phase::Reading(replaced) = &self.phase else { return };
         self.is_in_doubt |= state.is_none();
         self.phase = match state {

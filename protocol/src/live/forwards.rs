@@ -1,4 +1,5 @@
-//! The messages that a client hands to a node for publishing, because nobody registers with a client.
+//! Forwards a client's messages to a node for publishing, because subscribers register only with
+//! nodes.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::time::Instant;
 pub(super) struct Forwards {
     unsent: Vec<(u64, Subject, Payload)>,
     deadlines: BTreeMap<u64, Instant>,
-    /// The node that gets all messages until it fails, which keeps them in order.
+    /// The node that gets all messages until it fails. Using one node keeps the messages in order.
     via: Option<NodeId>,
     choices: usize,
 }

@@ -13,13 +13,13 @@ use crate::wire::codec;
 pub struct Payload(#[serde(with = "codec::bytes")] pub Vec<u8>);
 
 impl Payload {
-    /// Returns the number of bytes that the message counts for in a queue.
+    /// Returns the size that the message counts towards a queue's limit, in bytes.
     pub fn weight(&self) -> usize {
         self.0.len() + MESSAGE_OVERHEAD
     }
 }
 
-/// A place among the messages that one node has published on one subject for one peer.
+/// A position in the sequence of messages that one node publishes on one subject for one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// Identifies the registration. Each process counts up from a random number.
@@ -29,7 +29,7 @@ pub struct Position {
     pub count: u64,
 }
 
-/// What one hub sends to another.
+/// A message between two hubs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Frame {
     /// Registers or renews the sender's subscriptions. The answer is [`Frame::Positions`].
@@ -49,13 +49,13 @@ pub enum Frame {
     ),
     /// The number of bytes sent so far, which the receiver returns as [`Frame::Echo`].
     Probe(u64),
-    /// This many bytes are no longer in transit.
+    /// Confirms a probe: this many bytes are no longer in transit.
     Echo(u64),
     /// A client's numbered message, for the receiver to publish.
     Forward(u64, Subject, Payload),
     /// The client's message with this number is published.
     Forwarded(u64),
-    /// The positions of a node that is stopping, and publishes on no topic any more.
+    /// The final positions of a stopping node, which no longer publishes on any topic.
     LastPositions(
         #[serde(deserialize_with = "codec::bounded::<FRAME_ITEMS_MAX, _, _>")]
         Vec<(Subject, Position)>,

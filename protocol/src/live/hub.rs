@@ -1,4 +1,4 @@
-//! [`Hub`], one process's end of all subscriptions.
+//! [`Hub`], the state machine for all subscriptions of one process.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub enum Input {
     Peers(BTreeMap<NodeId, Generation>),
     /// The answer to [`Effect::Read`]. It is empty if the store has failed.
     Read(Vec<State>),
-    /// This node is stopping, and publishes on no topic any more.
+    /// This node is stopping, and no longer publishes on any topic.
     Close,
 }
 
@@ -51,7 +51,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Creates a hub. `random` tells its registrations from those of an earlier process.
+    /// Creates a hub. `random` distinguishes its registrations from those of an earlier process.
     pub fn new(random: u64) -> Self {
         Self {
             audience: Audience::new(random),
@@ -64,7 +64,7 @@ impl Hub {
         }
     }
 
-    /// Returns the number of messages that found a peer's window full since the last call.
+    /// Returns the number of messages dropped since the last call because a peer's window was full.
     pub fn take_dropped(&mut self) -> usize {
         std::mem::take(&mut self.audience.dropped)
     }
@@ -119,7 +119,8 @@ impl Hub {
                 self.publish(&subject, vec![message]);
                 self.effects.push_back(Effect::Send(from, Frame::Forwarded(number)));
             }
-            // Only the node that has made a commit announces it, and a stopping node publishes nothing.
+            // Ignore the frame: commits are announced only by the node that made them, and a
+            // stopping node publishes nothing.
             Frame::Forward(..) => {}
             Frame::Forwarded(number) => self.forwards.confirm(number, effects),
         }

@@ -9,7 +9,7 @@ use super::subject::Subject;
 use crate::id::{Generation, NodeId};
 use crate::time::Instant;
 
-/// What has arrived from one node on one subject.
+/// The receive state for one node and one subject.
 #[derive(Debug)]
 struct Progress {
     next: Position,
@@ -22,7 +22,7 @@ struct Progress {
 #[derive(Debug)]
 struct Starting {
     until: Instant,
-    /// The nodes that have not confirmed it, once it is sent.
+    /// The nodes that have not confirmed the subscription, or `None` until it is sent.
     awaited: Option<BTreeSet<NodeId>>,
 }
 
@@ -30,7 +30,7 @@ struct Starting {
 pub(super) struct Interests {
     subjects: BTreeMap<Subject, BTreeMap<NodeId, Progress>>,
     starting: BTreeMap<Subject, Starting>,
-    /// The generation of each live node, and the time of the next renewal there.
+    /// The generation of each live node, and when to renew the subscriptions with it.
     peers: BTreeMap<NodeId, (Generation, Instant)>,
     pub(super) updates: VecDeque<(Subject, Update)>,
 }
@@ -43,7 +43,7 @@ fn reset(subject: &Subject, missed: u64) -> (Subject, Update) {
 fn is_overtaken(at: Position, next: Position) -> bool {
     match next.registration.wrapping_sub(at.registration) {
         0 => at.count < next.count,
-        // The numbers of different processes are far apart.
+        // The registration numbers of different processes are far apart.
         age => age < u64::from(u32::MAX),
     }
 }
@@ -69,7 +69,7 @@ impl Interests {
         }
     }
 
-    /// Takes the live nodes, and sends them the registrations and renewals that are due.
+    /// Updates the set of live nodes, and sends them the registrations and renewals that are due.
     pub(super) fn set_peers(
         &mut self,
         now: Instant,
@@ -120,7 +120,7 @@ impl Interests {
         }
     }
 
-    /// Takes the position after a stopping node's last message.
+    /// Handles the final position of a stopping node.
     pub(super) fn receive_last(
         &mut self,
         now: Instant,
@@ -134,7 +134,8 @@ impl Interests {
         }
     }
 
-    /// Gives up on a node, whose last messages may be lost.
+    /// Forgets the positions of a node that has been silent for too long, and reports a gap,
+    /// because its last messages may be lost.
     fn forget_if_silent(&mut self, now: Instant, node: &NodeId) {
         for (subject, nodes) in &mut self.subjects {
             if nodes.get(node).is_some_and(|it| it.heard_at + TERM <= now) {
@@ -146,7 +147,7 @@ impl Interests {
         }
     }
 
-    /// Begins the subscriptions that have nothing more to wait for.
+    /// Starts the subscriptions that every node has confirmed, or whose wait has timed out.
     fn begin(&mut self, now: Instant) {
         self.starting.retain(|subject, starting| {
             let is_ready =
@@ -158,7 +159,8 @@ impl Interests {
         });
     }
 
-    /// Renews early, because the answer shows whether messages were lost.
+    /// Handles a possible loss of frames by renewing early, because the reply shows whether
+    /// messages were lost.
     pub(super) fn lost(&mut self, now: Instant, node: &NodeId) {
         if let Some((_, renew_at)) = self.peers.get_mut(node) {
             *renew_at = (*renew_at).min(now + TICK);
@@ -169,7 +171,7 @@ impl Interests {
         self.begin(now);
     }
 
-    /// Takes a node's position, and any messages that begin there.
+    /// Handles a node's position, and any messages that start at it.
     pub(super) fn receive(
         &mut self,
         now: Instant,
@@ -201,7 +203,7 @@ impl Interests {
         self.deliver(subject, messages);
     }
 
-    /// Passes messages on, if the subject has subscribers that have their snapshot.
+    /// Delivers messages, if the subject has subscribers and they have received their snapshot.
     pub(super) fn deliver(&mut self, subject: Subject, messages: Vec<Payload>) {
         let has_begun =
             self.subjects.contains_key(&subject) && !self.starting.contains_key(&subject);

@@ -8,13 +8,16 @@ use crate::store::limits::STATE_BYTES_MAX;
 /// The maximum size of a subject's name. It fits the address of any actor.
 pub const SUBJECT_BYTES_MAX: usize = KEY_BYTES_MAX;
 
-/// A process has room for this many tenants at their limits, so one cannot exhaust it.
+/// The process-wide limits are this multiple of the per-tenant limits, so one tenant cannot exhaust
+/// them.
 pub const TENANT_SHARES: usize = 4;
 
-/// The most subjects of one tenant that a process subscribes to. Each costs every node about 1 KB.
+/// The maximum number of subjects per tenant that a process subscribes to. Each costs every node
+/// about 1 KB.
 pub const SUBJECTS_MAX: usize = 16_384;
 
-/// The most subscribers of one subject in one process. One batch wakes them all in a single turn.
+/// The maximum number of subscribers to one subject in one process. A batch wakes them all without
+/// yielding.
 pub const SUBSCRIBERS_MAX: usize = 65_536;
 
 /// The maximum size of a topic's message, so that a backlog holds a burst of them.
@@ -23,26 +26,30 @@ pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// The maximum size of the announcement of a commit. It fits an actor's state with its timers.
 pub const ANNOUNCEMENT_BYTES_MAX: usize = 2 * STATE_BYTES_MAX;
 
-/// What a message counts for in each queue besides its contents, so that empty ones are bounded too.
+/// The overhead counted for each queued message, so that the number of empty messages is bounded
+/// too.
 pub const MESSAGE_OVERHEAD: usize = 64;
 
-/// One tenant's messages that wait for the hub. A quarter of a backlog, so one burst overruns nobody.
+/// The maximum size of one tenant's messages that wait for the hub. It is a quarter of a backlog,
+/// so one burst cannot overrun a subscriber.
 pub const PUBLISH_QUEUE_BYTES: usize = BACKLOG_BYTES / 4;
 
-/// One tenant's announcements that wait for the hub. It fits the states of several full commits.
+/// The maximum size of one tenant's announcements that wait for the hub. It fits the states of
+/// several full commits.
 pub const ANNOUNCE_QUEUE_BYTES: usize = 16 << 20;
 
 /// How far the subscribers of one subject may fall behind. It fits two of the largest announcements.
 pub const BACKLOG_BYTES: usize = 2 * ANNOUNCEMENT_BYTES_MAX;
 
-/// The most messages or subjects in a frame, which keeps each turn of the hub short.
+/// The maximum number of messages or subjects in a frame, which keeps each iteration of the hub
+/// short.
 pub const FRAME_ITEMS_MAX: usize = 256;
 
-/// A frame ends with the message that takes it to this size, so it always fits into a parcel.
+/// No message is added to a frame once it reaches this size, so it always fits into a parcel.
 pub const FRAME_BYTES: usize = 256 << 10;
 
-/// One tenant's unconfirmed bytes for one peer. All tenants together get twice as much, so most of the
-/// peer's queue stays free for calls to actors.
+/// The maximum number of unconfirmed bytes per tenant and peer. All tenants together get twice as
+/// much, so most of the peer's queue stays free for calls to actors.
 pub const WINDOW_BYTES: u64 = PARCEL_QUEUE_BYTES_MAX as u64 / 8;
 
 /// A peer confirms after this many bytes, so a steady flow never fills the window.
@@ -63,20 +70,23 @@ pub const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// How often subscriptions are renewed. Between unlinked nodes, each renewal writes to the store.
 pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-/// How long a registration lasts without a renewal. It survives the loss of one.
+/// How long a registration lasts without a renewal. It survives one lost renewal.
 pub const TERM: Duration = Duration::from_secs(30);
 
-/// How long a client waits for a node to publish its message. By then an unread parcel has returned.
+/// How long a client waits for a node to publish its message. By then an unread parcel has been
+/// returned to its sender.
 pub const FORWARD_WAIT: Duration = Duration::from_secs(10);
 
 /// How often a process reads one batch of its watched actors, to find changes that nobody announced.
 pub const STATE_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// The most actors in one read, which bounds the store's load however many are watched.
+/// The maximum number of actors in one read, which bounds the store's load however many are
+/// watched.
 pub const STATE_READ_MAX: usize = 100;
 
 /// How long a watcher waits for the announcements of commits that a read has overtaken.
 pub const OVERTAKEN_WAIT: Duration = Duration::from_millis(250);
 
-/// The most changes of one actor that wait for a predecessor. It covers the commits during a slow read.
+/// The maximum number of one actor's changes that wait for their predecessor. It covers the commits
+/// during a slow read.
 pub const PENDING_CHANGES_MAX: usize = 1_024;

@@ -1,4 +1,5 @@
-//! The watched actors of one process, which share one read of the store at a time.
+//! Tracks the actors that one process watches. Their reads are batched, with one in flight at a
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -31,7 +32,7 @@ fn after(key: Option<StateKey>) -> (Bound<StateKey>, Bound<StateKey>) {
 }
 
 impl States {
-    /// Takes an update of the announcements about an actor. The first one begins to watch it.
+    /// Handles an update from an actor's announcements. The first update starts watching the actor.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -67,7 +68,7 @@ impl States {
         }
     }
 
-    /// Reads the actors that are due, in turns so that none starves.
+    /// Starts a read of the actors that are due, round-robin so that none starves.
     pub(super) fn begin_read(&mut self, effects: &mut Effects) {
         if self.due.is_empty() || self.is_paused || !self.reading.is_empty() {
             return;

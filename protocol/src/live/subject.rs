@@ -38,7 +38,8 @@ impl Subject {
         Some(StateKey { tenant: tenant.clone(), key: key.clone() })
     }
 
-    /// Returns the tenant whose limits apply. The output of all jobs counts as one more tenant.
+    /// Returns the tenant whose limits apply. Job output has `None`, which counts as a tenant of
+    /// its own.
     pub fn tenant(&self) -> Option<Tenant> {
         let (Self::Topic(tenant, _) | Self::Actor(tenant, _)) = self else { return None };
         Some(tenant.clone())
@@ -56,7 +57,8 @@ impl Subject {
     /// Checks the name.
     ///
     /// # Errors
-    /// Returns [`LiveError::BadName`] if it is empty or too long, or if a store could not look it up.
+    /// Returns [`LiveError::BadName`] if the name is empty or too long, or contains a NUL
+    /// character, which a store could not look up.
     pub fn check(&self) -> Result<(), LiveError> {
         let (Self::Topic(_, name) | Self::Actor(_, name)) = self else { return Ok(()) };
         let is_valid = (1..=SUBJECT_BYTES_MAX).contains(&name.len()) && !name.contains('\0');

@@ -60,7 +60,7 @@ pub fn with_value<T>(item: RawItem, value: T) -> OutputItem<T> {
     OutputItem { offset, run, attempt, step, value }
 }
 
-/// One position of the output.
+/// One entry of a job's output.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
@@ -95,7 +95,7 @@ impl Body {
     /// Parses the JSON of a chunk.
     ///
     /// # Errors
-    /// Fails if something other than a node has written it.
+    /// Fails if the chunk is damaged, which means that something other than a node has written it.
     pub fn parse(json: &str) -> StoreResult<Self> {
         serde_json::from_str(json).map_err(|_| {
             StoreError::Unusable("the job's stored output is damaged; delete the job".into())

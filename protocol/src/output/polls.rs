@@ -36,7 +36,8 @@ impl PollSchedule {
         self.active_until.insert(job, now + ACTIVE_FOR);
     }
 
-    /// Notes a follower that is new or behind, and so may get no announcements.
+    /// Activates a job and resets the poll interval, for a follower that is new or behind and so
+    /// may get no announcements.
     pub fn hurry(&mut self, now: Instant, job: JobId) {
         self.pause = POLL_PAUSES.0;
         self.activate(now, job);
@@ -81,8 +82,8 @@ impl PollSchedule {
         jobs
     }
 
-    /// Counts the pauses from `now` for the polls and checks that were taken at `began`. Otherwise, a
-    /// slow store would serve them back to back, and readers would wait for their pages.
+    /// Makes the next intervals start at `now` for the polls and checks that started at `began`.
+    /// Otherwise a slow store would serve them back to back, and delay the readers' pages.
     pub fn end_turn(&mut self, began: Instant, now: Instant) {
         for taken_at in [&mut self.polled_at, &mut self.checked_at] {
             if *taken_at == began {
@@ -105,7 +106,8 @@ impl PollSchedule {
         checks.collect()
     }
 
-    /// Takes the response to a check of `jobs`, and returns those to poll now.
+    /// Handles the response to a check of `jobs`, and returns the changed jobs, which should be
+    /// polled now.
     pub fn checked(&mut self, jobs: &[JobId], found: &Revisions) -> Vec<JobId> {
         let mut changed = Vec::new();
         for (job, &revision) in jobs.iter().zip(&found.jobs) {

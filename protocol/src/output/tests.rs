@@ -1,4 +1,4 @@
-//! Tests of what attempts append.
+//! Tests the entries that attempts append to a job's output.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -34,7 +34,8 @@ fn flush(writer: &mut Writer, log: &mut Vec<Chunk>) {
     }
 }
 
-/// Runs a script, in which `a` begins a step, `a:1` and `:1` emit, and `.` succeeds. Returns the new entries.
+/// Runs one attempt from a script, and returns the new entries. In the script, `a` starts step `a`,
+/// `a:1` emits 1 in that step, `:1` emits 1 outside steps, and `.` succeeds.
 fn attempt(log: &mut Vec<Chunk>, runs: (u32, u32), steps: &str, script: &str) -> String {
     let (mut writer, before) = (resume(log, runs, steps), log.len());
     for word in script.split(' ') {

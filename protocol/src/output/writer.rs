@@ -1,7 +1,8 @@
 //! Decides what one attempt appends to its job's output.
 //!
-//! A step that begins again replaces its items. Code outside of steps is repeated whenever a flow
-//! resumes, so its *loose* items are compared with the stored ones, and only a difference is written.
+//! A step that runs again replaces its items. Items emitted outside steps are *loose*. That code
+//! runs again whenever a flow resumes, so loose items are compared with the stored ones, and only
+//! differences are written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub enum TooLarge {
 #[derive(Debug)]
 struct Unsent {
     entry: Entry,
-    /// The size of the output with this entry.
+    /// The size of the output up to and including this entry.
     bytes: u64,
     is_outline: bool,
 }
@@ -55,7 +56,7 @@ pub struct Writer {
     /// The offsets and digests of the stored loose items that this attempt has not repeated.
     unrepeated: VecDeque<(u64, u64)>,
     unsent: VecDeque<Unsent>,
-    /// The chunk that is sent, unchanged, until the store has confirmed it.
+    /// The chunk in flight. It is resent unchanged until the store confirms it.
     in_flight: Option<Chunk>,
     /// The offset and the size up to which the output is stored.
     stored: (u64, u64),
@@ -71,7 +72,8 @@ impl Writer {
         Self { run, attempt, ..Self::default() }
     }
 
-    /// Learns what earlier attempts have written since `fresh_run`. Call [`resume`](Self::resume) next.
+    /// Reads the output that earlier attempts have written since `fresh_run`. Call
+    /// [`resume`](Self::resume) next.
     ///
     /// # Errors
     /// Returns the first error of `read`.

@@ -1,8 +1,9 @@
 //! The route through the store, for processes that cannot reach each other.
 //!
-//! A [`Hint`] travels as a notification of the database. Everything private or trusted is a *parcel*: a
-//! row that its receiver deletes, announced by a hint. Parcels arrive at most once, and in order for
-//! each sender. A node without notifications polls for them while it has unlinked peers.
+//! A [`Hint`] travels as a database notification. Data that is private or must be trusted travels
+//! as a *parcel*: a row that a hint announces and its receiver deletes. Parcels arrive at most
+//! once, and in order for each sender. A node without notifications polls for parcels while it has
+//! unlinked peers.
 //!
 //! Invariant: a node without unlinked peers makes no request unless it has something to send or was
 //! notified.
@@ -57,7 +58,7 @@ pub enum Input {
         /// The payload.
         bytes: Vec<u8>,
     },
-    /// Notifications have begun or ceased to reach this node.
+    /// This node has started or stopped receiving notifications.
     Listening(bool),
     /// A process has sent a hint.
     Hinted(NodeId, Hint),
@@ -74,17 +75,17 @@ pub enum Effect {
     Notify(SendHints),
     /// Send this request to the store.
     Swap(SwapParcels),
-    /// Handle this like a datagram from that process.
+    /// Handle the body like a datagram from the named process.
     Body(NodeId, Body),
-    /// That process awaits these jobs.
+    /// The named process awaits these jobs.
     Watched(NodeId, Vec<JobId>),
-    /// Deliver a payload from that node.
+    /// Deliver a payload from the named node.
     Payload(NodeId, Service, Vec<u8>),
-    /// Return a payload that the node has certainly not received.
+    /// Return a payload to its service, because the named node has certainly not received it.
     Unreachable(NodeId, Service, Vec<u8>),
-    /// Return a payload for that node, because the queue has no room.
+    /// Return a payload for the named node to its service, because the queue is full.
     Full(NodeId, Service, Vec<u8>),
-    /// Payloads to or from that node may be lost.
+    /// Payloads to or from the named node may be lost.
     Lost(NodeId),
 }
 
@@ -103,7 +104,7 @@ pub struct StoreRoute {
     /// Whether the store may have parcels for this node.
     is_expecting: bool,
     polled_at: Instant,
-    /// The time of the last payload in either direction, during a conversation.
+    /// When a payload was last sent or received, if that was within [`CONVERSATION`].
     active_at: Option<Instant>,
     /// The time of the last payload from each recent sender.
     senders: BTreeMap<NodeId, Instant>,
@@ -111,7 +112,8 @@ pub struct StoreRoute {
 }
 
 impl StoreRoute {
-    /// Numbers the parcels from `random` on, so that they differ from those of an earlier process.
+    /// Creates the route of `me`. Parcel numbers start at a random value, so that they differ from
+    /// those of an earlier process.
     pub fn new(me: NodeId, random: u64, now: Instant) -> Self {
         Self {
             notifier: Notifier::new(me.clone()),
@@ -136,7 +138,7 @@ impl StoreRoute {
     }
 
     fn hint(&mut self, to: Option<NodeId>, hint: Hint) {
-        // The peers of a node without notifications rarely have any.
+        // If this node receives no notifications, its peers probably do not either.
         if self.is_listening {
             self.notifier.push(to, hint);
         }
@@ -174,7 +176,7 @@ impl StoreRoute {
         for peer in peers {
             self.notifier.push(Some(peer), Hint::Parcels);
         }
-        // More may be waiting if the batch had no room for an empty parcel.
+        // If the batch was full, more parcels may be waiting.
         let sizes = parcels.iter().map(|it| it.payload.len()).chain([0]);
         self.is_expecting |= batch_len(sizes) <= parcels.len();
         for StoredParcel { from, to, payload } in parcels {
@@ -190,13 +192,14 @@ impl StoreRoute {
                 (Ok(Contents::Payload(service, bytes)), false) => {
                     self.effects.push_back(Effect::Unreachable(to, service, bytes));
                 }
-                // A newer version may have other contents.
+                // Ignore returned datagrams, and unknown contents from a newer version.
                 (Ok(Contents::Body(_)), false) | (Err(_), _) => {}
             }
         }
     }
 
-    /// Without notifications, polling adds at most a quarter to the time since the last payload.
+    /// Returns the time of the next poll. Without notifications, the interval is a quarter of the
+    /// time since the last payload, within bounds.
     fn next_poll(&self) -> Instant {
         let quiet = self
             .active_at

@@ -1,7 +1,7 @@
 //! Merges and paces the hints of one process.
 //!
-//! Each transaction that notifies takes a server-wide lock and wakes every listening session. A process
-//! therefore has one in flight, and the more hints it has, the fewer transactions it sends.
+//! Each notifying transaction takes a server-wide lock and wakes every listening session. A process
+//! therefore has at most one in flight, and under load sends fewer, larger transactions.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub struct Notifier {
     me: NodeId,
     hints: Vec<(Option<NodeId>, Hint)>,
     cost: Duration,
-    /// The time at which the earlier transactions are paid for.
+    /// The rate limiter's virtual time: when the cost of all earlier transactions has elapsed.
     paid_at: Instant,
     is_sending: bool,
 }
@@ -53,18 +53,18 @@ impl Notifier {
         Some(SendHints { from: self.me.clone(), hints: std::mem::take(&mut self.hints) })
     }
 
-    /// Ends the request in flight.
+    /// Notes that the request in flight has completed.
     pub fn sent(&mut self) {
         self.is_sending = false;
     }
 
-    /// Returns when [`take`](Self::take) has a request.
+    /// Returns the time at which [`take`](Self::take) will return a request.
     pub fn next_deadline(&self) -> Option<Instant> {
         (!self.is_sending && !self.hints.is_empty()).then(|| self.paid_at - BURST)
     }
 }
 
-/// Makes `queued` stand for `new` too, if it can.
+/// Tries to merge `new` into `queued`, and returns whether it did.
 fn merge(queued: &mut Hint, new: &Hint) -> bool {
     // A receiver treats wakes, due jobs and later jobs differently.
     let kind = |priority: i16, ms: u32| (Nudge::of_peer(priority, ms) == Nudge::WAKE, ms == 0);

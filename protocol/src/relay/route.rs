@@ -5,10 +5,11 @@ use crate::id::NodeId;
 use crate::links::Links;
 use crate::wire::datagram::Body;
 
-/// Returns whether `body` is worth sending through the store, if no datagram reaches `node`.
+/// Returns whether to send `body` through the store when datagrams cannot reach `node`.
 pub fn is_relayed(links: &Links, node: &NodeId, body: &Body) -> bool {
     match body {
-        // Stealing needs a link, and an unlinked node watches the jobs that it awaits.
+        // Neither is useful: stealing needs a link, and an unlinked node explicitly watches the
+        // jobs that it awaits.
         Body::SurplusHint { .. } | Body::Finished { .. } => false,
         // The affinity of a job may name a node that is gone.
         Body::Nudge { .. } => links.is_unlinked(node),

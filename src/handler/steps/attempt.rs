@@ -21,7 +21,7 @@ use crate::handler::not_begun::not_begun;
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError};
 
-/// The outermost layer of every handler.
+/// Runs an attempt as the outermost layer of every handler.
 pub(crate) fn layer(
     runner: Arc<dyn Runner>,
     attempt: Attempt,
@@ -47,10 +47,10 @@ pub(crate) fn layer(
     })
 }
 
-/// Reads the job's steps. Returns the end of the attempt if the handler must not run.
+/// Reads the job's steps. Returns the attempt's outcome if the handler must not run.
 async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
     let (job, node) = (&cx.0.job, cx.0.extensions.get::<NodeFlows>());
-    // A quiet wait is not polled, so it needs the hints from before the read on.
+    // Subscribe before the read. A quiet wait is not polled, so it must not miss any hint.
     let hints = cx.0.extensions.get::<Mailroom>().map(|mailroom| mailroom.subscribe(cx.id()));
     let known = match StepStore::of_job(cx).ok()?.load(job, node.as_deref()).await {
         Ok(known) => known,
@@ -81,13 +81,15 @@ async fn load(cx: &JobContext, version: u32) -> Option<AttemptEnd> {
     })
 }
 
-/// Completes the writes of an attempt whose handler has ended with `end`, and returns its real end.
+/// Completes an attempt's pending writes after its handler has finished with `end`, and returns the
+/// final outcome.
 pub(crate) async fn conclude(cx: &JobContext, end: AttemptEnd, policy: RetryPolicy) -> AttemptEnd {
     let (writes, verdict) = {
         let mut flow = flow(cx);
         (std::mem::take(&mut flow.writes), flow.verdict.clone())
     };
-    // A dropped step may be storing a child or a compensation, which the job's end has to find.
+    // A dropped step may still be storing a child or a compensation, which must exist before the
+    // job finishes.
     join_all(writes).await;
     let end = match (verdict, end) {
         (_, end @ AttemptEnd::Recorded(_)) | (None, end @ AttemptEnd::Succeeded(_)) => return end,
@@ -98,7 +100,8 @@ pub(crate) async fn conclude(cx: &JobContext, end: AttemptEnd, policy: RetryPoli
         (Some(end @ (AttemptEnd::Snoozed { .. } | AttemptEnd::Cancelled)), _) => end,
         (Some(end), _) | (None, end) => failed(cx, end, policy).await,
     };
-    // If this fails, the next attempt runs a failed step again, on which no other step has depended.
+    // A failed write is harmless: the next attempt only reruns a failed step on which no other step
+    // has depended.
     let _ = store_notes(cx).await;
     end
 }
@@ -126,7 +129,8 @@ async fn failed(cx: &JobContext, mut end: AttemptEnd, policy: RetryPolicy) -> At
     }
 }
 
-/// Returns the end that replaces one with which the job would die of `error`.
+/// Handles an `error` that would make the job dead. Returns a different outcome for the attempt, if
+/// one applies.
 async fn died(cx: &JobContext, blame: Blame, error: String) -> Option<AttemptEnd> {
     if blame.fault == Some(Fault::Undecodable)
         && let Some(end) = pass_on(cx, &blame.malformed(), &error).await
@@ -170,7 +174,8 @@ async fn begin_next_run(cx: &JobContext) -> AttemptEnd {
     }
 }
 
-/// Returns an end that uses up no attempt, so that the flow is not compensated for the store's fault.
+/// Returns an outcome that uses up no attempt, so that a store failure does not trigger the flow's
+/// compensations.
 fn store_failure(cx: &JobContext, what: &str) -> AttemptEnd {
     not_begun(cx.0.job.spec.terms.at_most_once, format!("failed to {what}"))
 }

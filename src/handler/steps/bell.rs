@@ -18,14 +18,15 @@ impl Bell {
         Arc::default()
     }
 
-    /// Returns a new bell that also rings this one.
+    /// Returns a new waker that also wakes this one.
     pub(super) fn relay(self: &Arc<Self>) -> Arc<Self> {
         let relay = Self::new();
         relay.listener.register(&self.clone().into());
         relay
     }
 
-    /// Returns `true` if `waker` was made of this bell. `Waker::will_wake` may fail to see that.
+    /// Returns `true` if `waker` was created from `self`. `Waker::will_wake` can return a false
+    /// negative.
     pub(super) fn is(&self, waker: &Waker) -> bool {
         std::ptr::addr_eq(waker.data(), self)
     }
@@ -43,7 +44,8 @@ impl Bell {
         if self.is_rung() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Lets other tasks run. Unlike tokio's, this does not wait for the runtime to poll for I/O.
+    /// Lets other tasks run. Unlike tokio's `yield_now`, this does not wait for the runtime to poll
+    /// for I/O.
     pub(super) async fn yield_now() {
         let mut has_yielded = false;
         poll_fn(|task| {

@@ -44,10 +44,10 @@ impl JobContext {
     /// Returns the error of `work` unchanged. Returns a permanent error, without running `work`, if the
     /// name is invalid or used twice, or if the job has too many steps.
     ///
-    /// The handler cannot catch a problem that arises after `work` has succeeded, because it might take
-    /// the effect for undone. The attempt fails if the store does. The job dies, or halts if it has
-    /// [compensations](Self::compensate), if the result is too large, if JSON would change it, or if the
-    /// stored result is not a `T`.
+    /// The handler cannot catch a problem that arises after `work` has succeeded, because it might
+    /// wrongly conclude that `work` had no effect. If the store fails, the attempt fails. If the
+    /// result is too large, JSON would change it, or the stored result is not a `T`, the job fails
+    /// permanently. A job with [compensations](Self::compensate) halts instead.
     ///
     /// # Cancel safety
     /// If the future is dropped while `work` runs, nothing is stored. If it is dropped during the

@@ -22,9 +22,9 @@ impl JobContext {
     /// The node stores items in batches, so this waits only if 256 KiB are unstored. The items of a
     /// [step](Self::step) are stored before its result, and all items before the job's outcome.
     ///
-    /// If a step runs again, readers get a [`Reset`](crate::live::Reset) for its items. So they do for
-    /// all items if the job starts over. A flow that resumes and repeats its items outside of steps adds
-    /// no duplicates. A [test context](crate::testing::context) discards the items.
+    /// If a step runs again, readers get a [`Reset`](crate::live::Reset) for its items. If the job
+    /// starts over, all items are reset. A flow that resumes and repeats its items outside of steps
+    /// adds no duplicates. A [test context](crate::testing::context) discards the items.
     ///
     /// # Errors
     /// Returns a permanent error if the item does not serialize or exceeds 256 KiB, if the output exceeds
@@ -142,7 +142,8 @@ impl fmt::Debug for Emitter {
     }
 }
 
-/// Takes up the output of earlier attempts, after the steps are loaded and before the handler runs.
+/// Loads the output of earlier attempts. Call it after the steps are loaded and before the handler
+/// runs.
 pub(super) async fn resume(cx: &JobContext) -> StoreResult<()> {
     let (store, appender) = (cx.0.extensions.get::<StepStore>(), cx.0.extensions.get::<Appender>());
     let (Some(StepStore::Node(store)), Some(appender)) = (store.as_deref(), appender) else {

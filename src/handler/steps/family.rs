@@ -64,13 +64,13 @@ impl<J: Job> fmt::Debug for Child<J> {
     }
 }
 
-/// What the ids of a step's jobs are derived from.
+/// The values from which the ids of a step's jobs are derived.
 #[derive(Clone, Copy)]
 struct Parent {
     id: JobId,
     /// Distinguishes a parent from a deleted one with the same id, whose children may remain.
     enqueued_ms: u64,
-    /// The run in which the step was stored, unless that is the first.
+    /// The run in which the step was stored, or `None` for the first run.
     run: Option<u32>,
 }
 
@@ -82,15 +82,15 @@ fn tied_id(Parent { id, enqueued_ms, run }: Parent, Source(source): &Source, nth
 impl JobContext {
     /// Starts `job` as a child, in a [step](Self::step) with this `name`.
     ///
-    /// The child and the step are stored together, so no later attempt starts it again. The child gets a
-    /// derived id, and inherits the tenant, the metadata and the trace of this job. It is cancelled if
-    /// this job is, or if this job dies and has [compensations](Self::compensate). Otherwise it goes on
-    /// after this job has finished.
+    /// The child and the step are stored together, so no later attempt starts it again. The child
+    /// gets a derived id, and inherits the tenant, the metadata and the trace of this job. It is
+    /// cancelled if this job is cancelled, or fails permanently and has
+    /// [compensations](Self::compensate). Otherwise it keeps running after this job has finished.
     ///
     /// # Errors
-    /// Returns a permanent error if `job` is invalid, or has a unique key, a debounce key, prerequisites
-    /// or this job's serial key. So it does if this job is debounced or would have over 10,000 children.
-    /// Also fails for the same reasons as [`step`](Self::step).
+    /// Returns a permanent error if `job` is invalid, or has a unique key, a debounce key,
+    /// prerequisites or this job's serial key. The same applies if this job is debounced or would
+    /// have over 10,000 children. Also fails for the same reasons as [`step`](Self::step).
     ///
     /// # Examples
     ///
@@ -194,10 +194,11 @@ impl JobContext {
 
     /// Registers a job that is enqueued if this job dies or is cancelled, as a step with this `name`.
     ///
-    /// The store enqueues the compensations, so they also run after a crash, and if the job is cancelled
-    /// while it waits. They run one at a time, last registered first, after the cancelled children have
-    /// stopped. One that dies does not block the others. From then on, neither this job nor its attached
-    /// descendants can be retried. The next job of this job's serial key waits for the compensations.
+    /// The store enqueues the compensations, so they also run after a crash, and if the job is
+    /// cancelled while it waits. They run one at a time, last registered first, after the cancelled
+    /// children have stopped. One that fails permanently does not block the others. Once
+    /// compensation has begun, neither this job nor its attached descendants can be retried. The
+    /// next job of this job's serial key waits for the compensations.
     ///
     /// A mistake in code or input, such as a panic or a step that does not decode, runs no compensation.
     /// It *halts* the job until an operator retries or cancels it.
@@ -206,10 +207,15 @@ impl JobContext {
     /// has had no effect. Only then does it cover a crash between the effect and the step's checkpoint.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may have
-    /// this job's serial key. The key of an unfinished ancestor is refused if this job, a job in between
-    /// or one of their compensations has another key, because that can deadlock. Likewise, another key is
-    /// refused once a descendant has a compensation with the key of an ancestor of this job.
+    /// Fails for the same reasons as [`start_child`](Self::start_child), except that `undo` may
+    /// have this job's serial key. Two other uses of serial keys are refused, because they can
+    /// deadlock:
+    ///
+    /// - `undo` has the key of an unfinished ancestor, while this job, a job in between or one of
+    ///   their compensations has a different key.
+    ///
+    /// - A descendant's compensation has the key of an ancestor of this job, while `undo` has a
+    ///   different key.
     ///
     /// # Examples
     ///
@@ -237,7 +243,8 @@ impl JobContext {
             KeyCheck::Safe => return step.save((), undo, Tie::Undo).await,
             KeyCheck::SafeSoFar => step.store((), undo, Tie::Undo).await?,
         }
-        // Of two relatives that have stored theirs at the same time, at least one sees the other's now.
+        // Check again after storing. If two jobs of a family store compensations concurrently, at
+        // least one now sees the other's.
         if let KeyCheck::Refused(error) = check_compensation(&step, &spec, true).await? {
             return step.fault(Fault::Mistake, error).await;
         }

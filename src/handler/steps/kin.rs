@@ -1,4 +1,4 @@
-//! The checks that depend on a job's relatives, which only the store knows.
+//! Checks that depend on a job's ancestors and descendants, which are read from the store.
 
 use meshwork_protocol::flow::{Fault, Stop};
 use meshwork_protocol::id::JobId;
@@ -28,13 +28,14 @@ async fn read(cx: &JobContext, job: JobId) -> StoreResult<Kin> {
 /// Whether the serial key of a compensation could deadlock an ancestor.
 pub(super) enum KeyCheck {
     Safe,
-    /// It cannot, unless a relative registers a compensation at the same time.
+    /// Safe, unless another job of the family registers a compensation concurrently.
     SafeSoFar,
-    /// It can, for this reason.
+    /// A deadlock is possible, for this reason.
     Refused(String),
 }
 
-/// Checks the compensation `undo` of `step`, before or after it `is_stored`.
+/// Checks whether the compensation `undo` of `step` could deadlock. `is_stored` is set if it has
+/// already been stored.
 pub(super) async fn check_compensation(
     step: &Running<'_>,
     undo: &JobSpec,
@@ -71,7 +72,7 @@ async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> Store
         )));
     }
     let mut descent = Descent::new(own.id, &line, key, is_stored);
-    // Only a job between the flow and that ancestor can add a second key meanwhile.
+    // Only a job between this flow and the ancestor with the key can concurrently add a second key.
     let has_distant_key =
         line.iter().skip(2).any(|it| it.key.as_ref().is_some_and(|it| it.1 == key));
     let may_race = has_distant_key || descent.next_job().is_some();
@@ -89,7 +90,7 @@ async fn check_key(step: &Running<'_>, undo: &JobSpec, is_stored: bool) -> Store
     Ok(if may_race { KeyCheck::SafeSoFar } else { KeyCheck::Safe })
 }
 
-/// Reads what [`must_be_undone`] needs, and returns its decision.
+/// Reads the inputs of [`must_be_undone`], and returns its decision.
 async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     let store = cx.0.extensions.get::<StepStore>();
     let Some(StepStore::Node(store)) = store.as_deref() else { return Ok(false) };
@@ -106,7 +107,7 @@ async fn check_undo(cx: &JobContext) -> StoreResult<bool> {
     }
 }
 
-/// Returns `true` if the job is a child. It waits for a failing store, because giving up repeats a
+/// Returns `true` if the job is a child. Retries store errors, because giving up would rerun a
 /// handler that has succeeded.
 async fn is_child(cx: &JobContext) -> StoreResult<bool> {
     let mut checks = 1;
@@ -119,13 +120,14 @@ async fn is_child(cx: &JobContext) -> StoreResult<bool> {
     }
 }
 
-/// Replaces the success of an attached child that has to be compensated with its ancestor, and of
-/// any child whose result JSON changes. Such a result is kept only if the job is known not to be a child.
+/// Overrides a handler's success in two cases. An attached child that must be compensated with its
+/// ancestor is cancelled. A result that JSON would change fails the attempt, unless the job is
+/// known not to be a child.
 pub(crate) async fn check_result(cx: &JobContext, end: AttemptEnd) -> AttemptEnd {
     let is_cancelled = cx.0.steps.get().is_some_and(|it| {
         matches!(it.journal.stopped(), Some(Stop::Cancelled)) || cx.is_cancelled()
     });
-    // In doubt, the cancellation takes effect.
+    // If the check fails, the cancellation takes effect.
     if is_cancelled
         && matches!(end, AttemptEnd::Succeeded(_))
         && Box::pin(check_undo(cx)).await != Ok(false)

@@ -21,26 +21,29 @@ use super::state::{self, check, flow, now_ms, store_notes, suspension, verdict, 
 use super::store::{Ephemeral, StepStore};
 use crate::handler::{JobContext, JobError, polling};
 
-/// A step that the handler is in. Dropping it before it is saved frees its name.
+/// An active step of the handler. Dropping it before it is saved frees its name.
 pub(super) struct Running<'a> {
     pub(super) cx: &'a JobContext,
     pub(super) name: &'a str,
-    /// What the journal has for the step. It is never a failure.
+    /// The journal's record of the step. It is never a failure.
     pub(super) found: Found,
     kind: Kind,
-    /// Whether the step is polled as part of the handler's future, which is dropped when the attempt
-    /// ends. Any other step, as in a spawned task, has to return an error then.
+    /// Whether the step is polled as part of the handler's future, which is dropped when the
+    /// attempt ends. An unsupervised step, for example in a spawned task, must return an error
+    /// instead.
     pub(super) is_supervised: bool,
-    /// Whether the step has left a trace, but its work has not begun.
+    /// Whether the journal has recorded the start of this undoable step, although its work has not
+    /// started yet.
     is_announced: bool,
     /// When the step's work began, if it has any.
     began_ms: Option<u64>,
 }
 
-/// Marks the attempts of a handler whose steps renew the job's attempts.
+/// Marks the attempts of a handler whose steps reset the job's attempt count.
 pub(crate) struct RenewsAttempts;
 
-/// Returns when a step has a result to replay or may begin, and fails if it has a failure to replay.
+/// Enters a step, and waits until it can be replayed or may start. A replayed failure is returned
+/// as the error.
 pub(super) async fn reach<'a>(
     cx: &'a JobContext,
     name: &'a str,
@@ -57,7 +60,8 @@ pub(super) async fn reach_with<'a>(
     sources: &[Source],
 ) -> Result<Running<'a>, JobError> {
     let mut step = Running::enter(cx, name, kind)?;
-    // The timeout of a race has to win before the other branch begins a step.
+    // A sleep in a race does not queue among the missed events, because an expired timeout must win
+    // before the other branch starts a step.
     if matches!(kind, Kind::Sleep(_) | Kind::Wait)
         && step.is_supervised
         && !Scope::is_racing(cx)
@@ -85,7 +89,7 @@ pub(super) async fn reach_with<'a>(
     Ok(step)
 }
 
-/// Returns the error for a step that the handler cannot have. It has had no effect.
+/// Records and returns the error for an invalid step, which has had no effect.
 pub(crate) fn refusal(cx: &JobContext, error: impl Display) -> JobError {
     let (error, within) =
         (JobError::permanent(error), Scope::current(cx).unwrap_or_default().steps);
@@ -130,7 +134,7 @@ impl<'a> Running<'a> {
         .await;
     }
 
-    /// Stores what has led to the step, unless the flow has to stop here.
+    /// Checks that the flow may start the step, and stores the pending notes.
     async fn begin(&mut self) -> Result<(), JobError> {
         self.admit().await?;
         if self.kind == Kind::Undoable {
@@ -164,7 +168,8 @@ impl<'a> Running<'a> {
         self.fault(Fault::Store, format!("failed to begin the step `{}`: {error}", self.name)).await
     }
 
-    /// Stays pending until the attempt ends, for the reason that the journal has.
+    /// Blocks the step until the attempt ends. An unsupervised step returns the journal's stop
+    /// reason instead.
     pub(super) async fn block<T>(&self) -> Result<T, JobError> {
         if !self.is_supervised {
             return Err(state::stop(&mut flow(self.cx)));
@@ -173,8 +178,8 @@ impl<'a> Running<'a> {
         pending().await
     }
 
-    /// Ends the attempt with an error that the handler cannot catch. A handler that took it for a failure
-    /// of the work might repeat the effect in another way.
+    /// Ends the attempt with an error that the handler cannot catch. A handler that mistook it for
+    /// a failure of the work might repeat the effect in another way.
     pub(super) async fn fault<T>(&self, fault: Fault, error: impl Display) -> Result<T, JobError> {
         if !self.is_supervised && matches!(*StepStore::of_job(self.cx)?, StepStore::Test(_)) {
             // The test calls its context directly, so there is no attempt to end.
@@ -226,7 +231,7 @@ impl<'a> Running<'a> {
         returned.map_err(|error| self.fail(error))
     }
 
-    /// Stores the items so far. A step that is stored never emits them again.
+    /// Flushes the output emitted so far, because a stored step never emits its items again.
     pub(super) async fn store_output(&self) -> Result<(), JobError> {
         let Some(output) = self.cx.0.steps.output.get() else { return Ok(()) };
         let Err(error) = output.flush().await else { return Ok(()) };
@@ -269,7 +274,8 @@ impl<'a> Running<'a> {
         Ok((json.into(), value))
     }
 
-    /// Stores `value` as the step's result, together with `jobs`. Returns what later attempts will get.
+    /// Stores `value` as the step's result, together with `jobs`. Returns the value as later
+    /// attempts will decode it.
     pub(super) async fn save<T>(&self, value: T, jobs: Vec<NewJob>, tie: Tie) -> Result<T, JobError>
     where
         T: Serialize + DeserializeOwned,
@@ -324,7 +330,8 @@ impl<'a> Running<'a> {
         self.fault(fault, error).await
     }
 
-    /// Renews the job's attempts if it has used any, after the step was stored with this result.
+    /// Resets the job's attempt count if `attempts_per_step` requires it. The step must already be
+    /// stored with this result.
     pub(super) async fn renew(&self, json: Arc<str>) {
         let cx = self.cx;
         if cx.0.extensions.get::<RenewsAttempts>().is_some() && !flow(cx).journal.has_renewed {
@@ -335,7 +342,8 @@ impl<'a> Running<'a> {
         }
     }
 
-    /// Notes that the handler gets the step's result now, which may be a setback.
+    /// Notes that the handler gets the step's result now. The argument is set if the result is an
+    /// observed failure.
     pub(super) fn pass(&self, setback: Option<usize>) {
         flow(self.cx).journal.pass(self.name);
         polling::attribute(setback);

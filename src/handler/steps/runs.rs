@@ -1,4 +1,4 @@
-//! The methods of `JobContext` for flows that live long: runs, versions and deadlines.
+//! The methods of `JobContext` for long-lived flows: runs, versions and deadlines.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,8 +18,9 @@ impl JobContext {
     /// A flow that continues never reaches the limits on steps, so it can run for years. In one commit:
     ///
     /// - It keeps its id, options, keys, parent and unread signals. Its ticket stays valid.
-    /// - It gets the next [run number](Self::run), and all its attempts again. The new run has the
-    ///   [version](Self::version) of the handler that starts it, and no [deadline](Self::deadline).
+    /// - It gets the next [run number](Self::run), and its attempt count is reset. The new run has
+    ///   the [version](Self::version) of the handler that starts it, and no
+    ///   [deadline](Self::deadline).
     /// - The old run counts as a success. Its compensations are dropped, and its unfinished children go
     ///   on as independent jobs.
     ///
@@ -89,8 +90,8 @@ impl JobContext {
     /// The key is `ID/name` at first, and `ID.RUN/name` once the flow has [continued](Self::continue_with).
     /// Without the run, a provider would ignore every month's charge but the first.
     ///
-    /// A [rewind](crate::Mesh::rewind) keeps the keys, so that it repeats no charge. To get a new key
-    /// then too, add [`run`](Self::run) to `name`.
+    /// A [rewind](crate::Mesh::rewind) keeps the keys, so that no charge is repeated. To get a new
+    /// key after a rewind, add [`run`](Self::run) to `name`.
     ///
     /// # Examples
     ///
@@ -102,7 +103,7 @@ impl JobContext {
         format!("{}/{name}", self.run_id(self.fresh_run()))
     }
 
-    /// Returns the run that last began without steps.
+    /// Returns the latest run that started without stored steps.
     pub(crate) fn fresh_run(&self) -> u32 {
         self.0.steps.get().map_or(1, |flow| flow.journal.fresh_run)
     }
@@ -116,7 +117,7 @@ impl JobContext {
 
     /// Returns the [version](crate::JobOptions::version) that the handler had when this run began.
     ///
-    /// Use it to keep a change away from the flows that are in flight.
+    /// Use it to keep flows that are in flight on the old code path.
     ///
     /// # Examples
     ///
@@ -142,10 +143,10 @@ impl JobContext {
 
     /// Fails the flow permanently if it has not finished within `limit` from the first such call.
     ///
-    /// The deadline is stored as a step, so call this once, at the top of the handler. It cuts sleeps,
-    /// waits and backoffs short. A step that is running may finish, but no further one begins. The flow
-    /// then dies, and its compensations run. A manual retry starts `limit` again if the flow has died
-    /// of its deadline without compensations, or has halted.
+    /// The deadline is stored as a step, so call this once, at the top of the handler. It cuts
+    /// sleeps, waits and backoffs short. A running step may finish, but no further step starts. The
+    /// flow then fails, and its compensations run. A manual retry restarts `limit` if the flow has
+    /// halted, or has missed its deadline and has no compensations.
     ///
     /// # Errors
     /// Fails for the same reasons as [`step`](Self::step).

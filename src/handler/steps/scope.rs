@@ -1,4 +1,4 @@
-//! Tells a step from which part of its handler it is polled.
+//! Tracks the handler and the enclosing steps from which a future is polled.
 
 use std::sync::Arc;
 
@@ -11,13 +11,14 @@ tokio::task_local!(static SCOPE: Scope);
 /// The position of a future in its handler. The default is outside of any handler.
 #[derive(Clone, Default)]
 pub(super) struct Scope {
-    /// The address of the attempt's journal. A handler may call another one with a test context.
+    /// Identifies the attempt by the address of its journal, because a handler may call another
+    /// handler with a test context.
     attempt: usize,
     /// The enclosing steps.
     pub(super) steps: Vec<Arc<str>>,
-    /// Whether one of them is a race.
+    /// Whether an enclosing step is a race.
     is_racing: bool,
-    /// Whether one of them is stored by its own work, in a transaction of the application.
+    /// Whether an enclosing step commits its own result, in a transaction of the application.
     commits_itself: bool,
 }
 
@@ -35,25 +36,26 @@ impl Scope {
         Self::current(cx).is_some_and(|scope| scope.is_racing)
     }
 
-    /// Returns the scope of the work of a step that the caller runs.
+    /// Returns the scope for the work of the step `name`, nested in the current scope.
     pub(super) fn of_step(cx: &JobContext, name: &str) -> Self {
         let mut scope = Self::current(cx).unwrap_or_default();
         scope.steps.push(name.into());
         scope
     }
 
-    /// Returns the scope of the branches of a race that the caller runs.
+    /// Returns the scope for the branches of a race, nested in the current scope.
     pub(super) fn of_race(cx: &JobContext) -> Self {
         Self { is_racing: true, ..Self::current(cx).unwrap_or_default() }
     }
 
-    /// Returns the scope of work that stores the caller's step itself.
+    /// Returns the scope for work that commits its own step.
     #[cfg(feature = "postgres")]
     pub(super) fn of_own_transaction() -> Self {
         Self { commits_itself: true, ..SCOPE.try_with(Self::clone).unwrap_or_default() }
     }
 
-    /// Returns the caller's innermost step, also in another task than the handler's, and `commits_itself`.
+    /// Returns the innermost enclosing step and `commits_itself`. This also works outside the
+    /// handler's task.
     pub(super) fn innermost(cx: &JobContext) -> (Option<Arc<str>>, bool) {
         let own = SCOPE.try_with(|it| {
             let is_own = it.attempt == 0 || it.attempt == Self::of_handler(cx).attempt;

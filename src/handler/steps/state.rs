@@ -14,7 +14,8 @@ use meshwork_protocol::time::Instant;
 use super::store::{NodeFlows, StepStore, UnderTest, ask};
 use crate::handler::{JobContext, JobError};
 
-/// Locks the state of the attempt's steps. If the job has stored any, they were loaded beforehand.
+/// Locks the attempt's flow state, and creates an empty one if needed. Any stored steps were loaded
+/// before the handler started.
 pub(super) fn flow(cx: &JobContext) -> MutexGuard<'_, FlowState> {
     cx.0.steps.get_or_init(|| Journal::new(StoredFlow::default(), 0))
 }
@@ -28,12 +29,12 @@ pub(super) fn is_under_test(cx: &JobContext) -> bool {
     cx.0.extensions.get::<UnderTest>().is_some()
 }
 
-/// Returns the error that stands for the end of an attempt which was suspended or stopped.
+/// Returns the attempt's outcome as an error, if the attempt was suspended or stopped.
 pub(crate) fn verdict(cx: &JobContext) -> Option<JobError> {
     JobError::of_end(cx.0.steps.get()?.verdict.as_ref()?)
 }
 
-/// Returns the end that suspends a flow, if it is in a sleep or a wait.
+/// Returns the reason and the length of a suspension, if the flow is in a sleep or a wait.
 pub(super) fn suspension(cx: &JobContext, flow: &FlowState) -> Option<(String, Duration)> {
     flow.journal.suspension(store_now(cx, flow))
 }
@@ -43,7 +44,7 @@ pub(super) fn store_now(cx: &JobContext, flow: &FlowState) -> Instant {
     if is_under_test(cx) { Instant::ZERO } else { flow.now() }
 }
 
-/// Ends an attempt for the reason that its journal has, and returns the error that stands for that.
+/// Ends an attempt with the journal's stop reason, and returns the corresponding error.
 pub(super) fn stop(flow: &mut FlowState) -> JobError {
     let stop = flow.journal.stopped().unwrap_or(&Stop::Draining);
     let end = stop.end();
@@ -61,7 +62,8 @@ pub(super) fn subscribe(cx: &JobContext) -> bool {
     true
 }
 
-/// Reads the times of the events that the flow has missed. Without them it begins no further step.
+/// Reads the times of the events that the flow has missed. If the read fails, the flow starts no
+/// further step.
 pub(super) async fn read_events(cx: &JobContext, question: Question) {
     let events = match cx.0.extensions.get::<StepStore>().as_deref() {
         Some(StepStore::Node(store)) => ask(&store.read_events, question.request(cx.id())).await,
@@ -83,7 +85,8 @@ pub(super) fn write(cx: &JobContext, flow: &mut FlowState, step: SaveStep) -> Wr
     write
 }
 
-/// Applies the store's answer to the journal. Returns the reason if the write may not be stored.
+/// Applies the store's response to the journal. Returns an error if the write was rejected or its
+/// outcome is unknown.
 pub(super) fn check(cx: &JobContext, answer: StoreResult<Saved>) -> Result<Saved, String> {
     if matches!(answer, Ok(Saved::Last | Saved::Cancelled)) {
         flow(cx).journal.stop(Stop::Cancelled);
@@ -95,7 +98,7 @@ pub(super) fn check(cx: &JobContext, answer: StoreResult<Saved>) -> Result<Saved
     }
 }
 
-/// Stores the notes that the journal has now. Concurrent callers share a batch.
+/// Stores the journal's pending notes. Concurrent callers share a batch.
 pub(super) async fn store_notes(cx: &JobContext) -> Result<(), String> {
     let needed = flow(cx).journal.batches_needed();
     loop {

@@ -1,4 +1,4 @@
-//! The place where handlers keep their steps: the node's store, or a list in a test context.
+//! The storage for handlers' steps: the node's store, or a list in a test context.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,20 +16,20 @@ use meshwork_protocol::store::{
 
 use crate::handler::{JobContext, JobError};
 
-/// How often a request is sent before the attempt fails. The store itself waits for an unavailable
-/// database, so there is no backoff.
+/// How many times a request is sent before the attempt fails. The store itself waits for an
+/// unavailable database, so there is no backoff.
 const TRIES: usize = 3;
 
-/// Stores and reads steps. Handlers find it among their shared values.
+/// Stores and reads steps. Handlers get it from their attempt's extensions.
 pub(crate) enum StepStore {
     Node(Box<StoreHandle>),
     /// The steps of a test context. It has no clock, so a sleep is over at the next attempt.
     Test(Mutex<StoredFlow>),
 }
 
-/// What the flows of a running node share, to spare the store work.
+/// The state that a node's flows share to reduce the load on the store.
 pub(crate) struct NodeFlows {
-    /// `DequeOwner`, which makes a step claim its children.
+    /// `DequeOwner`, which lets a step store its children already claimed.
     pub(super) deque: Recipient<Call<SaveStep>>,
     cache: Mutex<FlowCache>,
 }
@@ -43,7 +43,8 @@ impl NodeFlows {
 /// Marks the attempts of a `TestMesh` or a test context.
 pub(crate) struct UnderTest;
 
-/// Marks the attempts of a node whose store ends with it, so that no flow could resume after a drain.
+/// Marks the attempts of a node whose store does not outlive it, so that no flow could resume after
+/// a drain.
 pub(crate) struct Ephemeral;
 
 impl StepStore {
@@ -62,12 +63,12 @@ impl StepStore {
             .ok_or_else(|| JobError::permanent("this JobContext cannot store steps"))
     }
 
-    /// Returns what a test context has stored.
+    /// Returns the stored flow, if this is a test context.
     pub(crate) fn preset(&self) -> Option<StoredFlow> {
         if let Self::Test(flow) = self { Some(lock(flow).clone()) } else { None }
     }
 
-    /// Returns what earlier attempts have stored.
+    /// Reads the steps that earlier attempts have stored.
     pub(super) async fn load(
         &self,
         job: &ClaimedJob,
@@ -92,7 +93,7 @@ impl StepStore {
         Ok(known)
     }
 
-    /// Stores a step. A test context drops its jobs.
+    /// Stores a step. A test context discards the step's jobs.
     pub(super) async fn save(&self, attempt: u32, step: SaveStep) -> StoreResult<Saved> {
         match (self, &step.value) {
             (Self::Node(store), _) => ask(&store.save_step, step).await,

@@ -1,6 +1,6 @@
 //! Polls a handler, releases its steps in their order, and drops it when it is suspended or stopped.
 //!
-//! A step that cannot go on stays pending, so the handler gets no error that it could ignore.
+//! A step that cannot proceed stays pending, so the handler gets no error that it could ignore.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -22,8 +22,8 @@ use super::state::{self, flow, is_under_test, store_now, verdict};
 use crate::handler::progress::ProgressBoard;
 use crate::handler::{JobContext, JobError, polling};
 
-/// A handler that wakes itself may not have polled all its branches yet. After this many such polls in a
-/// row, it is taken to be in a busy loop.
+/// The number of consecutive self-wakes after which a handler is assumed to be in a busy loop.
+/// Until then, a self-wake may mean that it has not polled all its branches yet.
 const YIELDS_MAX: usize = 1_024;
 
 /// Polls a handler until it returns, is suspended or is stopped.
@@ -48,11 +48,12 @@ pub(crate) async fn supervise<T>(
         Some(error) => Err(error),
         None => returned.expect("a handler is dropped only for a reason"),
     };
-    // A transaction or a new run ends the job's claim before the attempt returns.
+    // Flush the output now, because committing a transaction or starting a new run ends the job's
+    // claim before the attempt returns.
     if let Some(output) = cx.0.steps.output.get() {
         Box::pin(output.finish(returned.is_ok())).await;
     }
-    // The store takes the progress of a running job only.
+    // Flush the progress now, because the store accepts it only while the job is running.
     if returned.as_ref().is_err_and(JobError::is_snooze)
         && let Some(board) = cx.0.extensions.get::<ProgressBoard>()
     {
@@ -61,7 +62,8 @@ pub(crate) async fn supervise<T>(
     returned
 }
 
-/// Notes the handler's error, and returns the error that replaces whatever it has returned.
+/// Notes the origin of the handler's error. Returns an error that overrides the handler's return
+/// value, if the flow was stopped or suspended.
 fn overrule(cx: &JobContext, error: Option<&JobError>) -> Option<JobError> {
     let mut flow = cx.0.steps.get()?;
     flow.origin = error.map(JobError::origin).unwrap_or_default();
@@ -82,7 +84,7 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    /// Returns when the handler has returned or has to be dropped.
+    /// Runs until the handler has returned or has to be dropped.
     async fn run(mut self) {
         let cx = self.cx;
         flow(cx).supervisor = Some(self.bell.clone().into());
@@ -140,9 +142,9 @@ impl Supervisor<'_> {
 
     /// Finds out whether the handler awaits anything but its sleeps and waits.
     ///
-    /// A pending future keeps a clone of the waker that it was last polled with. So the handler is polled
-    /// with a new one, whose clones are counted. `FuturesUnordered` keeps one clone for all its futures,
-    /// and gives it up when one of them is woken.
+    /// A pending future keeps a clone of the waker that it was last polled with. This method
+    /// therefore polls the handler with a new waker, and counts its clones. `FuturesUnordered`
+    /// keeps one clone for all its futures, and drops it when one of them is woken.
     fn probe(&mut self) -> Option<Sight> {
         let probe = self.bell.relay();
         self.poll(&probe, true)?;
@@ -158,13 +160,13 @@ impl Supervisor<'_> {
         })
     }
 
-    /// Waits in memory for as long as that is needed or useful, and otherwise suspends the flow.
-    /// Returns `None` if the attempt is over.
+    /// Keeps an idle flow in memory while that is useful, and then suspends it. Returns `None` if
+    /// the attempt is over.
     async fn idle(&mut self) -> Option<()> {
         let cx = self.cx;
         let moves = flow(cx).journal.branches.moves();
         let sight = self.probe()?;
-        // This also gives the parked steps their wakers back.
+        // Polling again also restores the parked steps' wakers, which the probe has taken.
         if self.settle().await? != Next::Idle || flow(cx).journal.branches.moves() != moves {
             return Some(());
         }
@@ -199,7 +201,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Rouses the waits that have put off their first poll. Returns `true` if the handler has to be polled.
+    /// Wakes the waits that have postponed their first poll. Returns `true` if the handler has to
+    /// be polled.
     fn poll_postponed(&self) -> bool {
         let roused = {
             let flow = &mut *flow(self.cx);
@@ -214,7 +217,8 @@ impl Supervisor<'_> {
         !roused.is_empty()
     }
 
-    /// Returns the executor, if the flow can wait without a slot.
+    /// Returns the handle that releases and reacquires the flow's slot, if the flow can wait
+    /// without one.
     fn slots(&self) -> Option<Arc<Slots>> {
         #[cfg(feature = "postgres")]
         if self.cx.transaction().is_some() {
@@ -223,7 +227,8 @@ impl Supervisor<'_> {
         self.cx.0.extensions.get()
     }
 
-    /// Waits until the handler is woken or a sleep or wait is roused. Returns `false` after `limit`.
+    /// Waits until the handler, a sleep or a wait is woken. Returns `false` if `limit` elapses
+    /// first.
     async fn wait(&self, limit: Option<Duration>, polls: bool) -> bool {
         let rest = {
             let flow = flow(self.cx);
@@ -241,7 +246,7 @@ impl Supervisor<'_> {
             self.wake(&roused);
             if roused.is_empty() { self.bell.poll_rung(task) } else { Poll::Ready(()) }
         });
-        // A handler without sleeps needs no timer, and its test no runtime.
+        // Create no timer for a handler without sleeps, so that it can be tested without a runtime.
         let Some(first) = limit.into_iter().chain(rest).min() else {
             event.await;
             return true;
@@ -258,7 +263,7 @@ impl Supervisor<'_> {
     }
 }
 
-/// If the attempt has timed out, this is the last chance to see its sleeps and waits.
+/// Records how a timeout should end the attempt, while the handler's sleeps and waits still exist.
 impl Drop for Supervisor<'_> {
     fn drop(&mut self) {
         let flow = &mut *flow(self.cx);
@@ -269,7 +274,7 @@ impl Drop for Supervisor<'_> {
 }
 
 fn warn_of(dropped: Sight) {
-    // Most such joins hide nothing, and must not flood the log.
+    // Throttle the warning about hidden branches, because most of those joins await only steps.
     thread_local!(static HIDDEN: (Throttle, std::time::Instant) = (Throttle::default(), std::time::Instant::now()));
 
     if dropped == Sight::Foreign {

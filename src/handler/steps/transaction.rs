@@ -186,7 +186,8 @@ impl JobContext {
     }
 }
 
-/// Passes a committed step. Storing it again changes nothing, but reveals a cancellation.
+/// Completes a committed step. The step is sent to the store again, which changes nothing but
+/// reveals a cancellation.
 async fn finish(step: &Running<'_>, json: Arc<str>) -> Result<(), JobError> {
     step.send(step.request(StepValue::Result(json.clone()))).await?;
     step.renew(json).await;

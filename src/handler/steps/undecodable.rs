@@ -1,7 +1,7 @@
 //! Leaves a job that this node cannot decode to other nodes, which may run another version of its handler.
 //!
-//! The first such attempt stores a deadline as a step. Until then, an attempt does not count, and the
-//! job moves on to the next node.
+//! The first attempt that fails to decode the job stores a deadline as a step. Until that deadline,
+//! such attempts are not counted, and the job moves on to the next node.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use super::state::{flow, is_under_test};
 use super::store::StepStore;
 use crate::handler::JobContext;
 
-/// Returns the end that moves the job to the next node, unless no other node can be expected to run it.
-/// `malformed` has the sources of the signals that did not decode.
+/// Returns the outcome that moves the job to the next node, or `None` if no other node is likely to
+/// run it. `malformed` has the sources of the signals that did not decode.
 pub(super) async fn pass_on(
     cx: &JobContext,
     malformed: &[Source],
@@ -37,14 +37,15 @@ pub(super) async fn pass_on(
         Undecodable::Signal
     };
     let patience = undecodable_patience(&job.spec, what);
-    // If the store fails, the job gets the benefit of the doubt.
+    // If the store fails, assume that the full timeout remains.
     let left = time_left(store, job.claim(), what, patience).await.unwrap_or(patience);
     let delay = undecodable_delay(what, patience, left)?;
     let (minutes, node) = (left.as_secs().div_ceil(60), "another node may run the job within");
     Some(AttemptEnd::NotStarted { error: format!("{error} ({node} {minutes} min)"), delay })
 }
 
-/// Returns `true` if an unread signal of one of these sources decodes for the wait that has rejected one.
+/// Returns `true` if a rejected signal from one of these sources is followed by an unread signal
+/// that decodes.
 async fn has_correction(cx: &JobContext, store: &StoreHandle, malformed: &[Source]) -> bool {
     for source in malformed {
         let check = flow(cx).rejected.iter().rfind(|it| it.0 == *source).map(|it| it.1);

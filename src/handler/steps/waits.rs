@@ -52,7 +52,8 @@ impl Event {
     }
 }
 
-/// The events that [`JobContext::first_of`] waits for, each with a function that makes a `T` of it.
+/// The events that [`JobContext::first_of`] waits for, each with a function that converts it to a
+/// `T`.
 ///
 /// # Examples
 ///
@@ -88,7 +89,7 @@ impl<'a, T> FirstOf<'a, T> {
         self
     }
 
-    /// Adds the end of a child.
+    /// Adds the completion of a child.
     pub fn outcome<J: Job>(
         mut self,
         child: &Child<J>,
@@ -99,7 +100,7 @@ impl<'a, T> FirstOf<'a, T> {
         self
     }
 
-    /// Adds the end of the last of `children`, of which there must be at least one.
+    /// Adds the completion of all `children`, which must not be empty.
     pub fn outcomes<J: Job>(
         mut self,
         children: &Children<J>,
@@ -146,7 +147,7 @@ impl<'a, T> SendFirstOf<'a, T> {
         self
     }
 
-    /// Adds the end of a child.
+    /// Adds the completion of a child.
     pub fn outcome<J: Job>(
         mut self,
         child: &Child<J>,
@@ -157,7 +158,7 @@ impl<'a, T> SendFirstOf<'a, T> {
         self
     }
 
-    /// Adds the end of the last of `children`, of which there must be at least one.
+    /// Adds the completion of all `children`, which must not be empty.
     pub fn outcomes<J: Job>(
         mut self,
         children: &Children<J>,
@@ -239,7 +240,7 @@ async fn poll(
         let delay = flow.polls.delay(now, step.name, sources, limit.is_some());
         (delay, flow.polls.take_open(now, step.name, sources))
     };
-    // Only the supervisor passes hints on.
+    // Only a supervised wait may skip its poll, because the supervisor delivers the hints.
     if step.is_supervised && !delay.is_zero() {
         flow(cx).journal.branches.poll(step.name, sources);
         step.pause(delay).await?;
@@ -263,7 +264,8 @@ async fn poll(
     }
 }
 
-/// Answers a wait with the signal that it had given up as malformed, if corrected code can read that.
+/// Answers a wait with the signal that it discarded as malformed, if the current code can decode
+/// it.
 async fn recover(step: &Running<'_>, events: &[Event]) -> Result<Option<Arc<str>>, JobError> {
     let decodes = |answer: &Arc<str>| matches!(winner(events, answer), Ok(Some((nth, it))) if (events[nth].check)(&it).is_ok());
     let malformed = flow(step.cx).journal.malformed(step.name);
@@ -406,7 +408,7 @@ impl JobContext {
         self.wait(name, &events, limit, |winner| choose(winner, choices, on_timeout)).await
     }
 
-    /// Waits for the first of `events`, and returns what `read` makes of the answer.
+    /// Waits for the first of `events`, and decodes the answer with `read`.
     async fn wait<T>(
         &self,
         name: &str,
@@ -451,7 +453,7 @@ impl JobContext {
         Err(JobError::permanent(error).of(setback))
     }
 
-    /// Returns the sources of a wait, or why this job cannot have it.
+    /// Returns the sources of a wait, or the reason why the wait is not allowed.
     fn sources(&self, name: &str, events: &[Event]) -> Result<Vec<Source>, String> {
         let (terms, is_racing) = (&self.0.job.spec.terms, Scope::is_racing(self));
         let problems = [

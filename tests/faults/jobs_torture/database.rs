@@ -19,7 +19,7 @@ use super::ledger::Claim;
 use super::node::LEASE;
 use meshwork_test_support::postgres::Server;
 
-/// Room on the small filesystem: more than any run needs, soon filled.
+/// The size of the small filesystem: enough for any run, but quick to fill.
 const DISK_MIB: u64 = 128;
 const MIB: usize = 1 << 20;
 
@@ -27,27 +27,27 @@ const MIB: usize = 1 << 20;
 pub(crate) const COUNTS: &str =
     "CREATE TABLE counts (job uuid PRIMARY KEY, count integer NOT NULL)";
 
-/// How often the node that enqueues was told that the disk is full.
+/// How many times the enqueuing node got a "disk is full" error.
 pub(crate) static REFUSED: AtomicU64 = AtomicU64::new(0);
 
-/// What is done to a database, to its end.
+/// A temporary fault of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Another program has the file to itself, for longer than a lease.
+    /// Another program locks the file for longer than a lease term.
     Lock,
-    /// No byte is free where the file is.
+    /// The disk that holds the file is full.
     FullDisk,
     /// The server stops, or crashes, and starts again.
     Restart,
-    /// Somebody ends its sessions, again and again.
+    /// The server's sessions are terminated repeatedly.
     Sessions,
     /// All connections are cut.
     Cut,
-    /// Connections say nothing for a while, and are cut then.
+    /// Connections stall for a while, and are then cut.
     Silence,
 }
 
-/// A folder, with a filesystem of its own where this user may mount one.
+/// A folder, backed by its own small filesystem if this user may mount one.
 pub(crate) struct Disk {
     folder: TempDir,
     is_mounted: bool,
@@ -62,7 +62,8 @@ impl Disk {
     fn new() -> Self {
         let (folder, flags) = (folder_in_memory(), MsFlags::empty());
         let size = format!("size={DISK_MIB}m");
-        // In a mount namespace of its own, the mount disappears with the test however that ends.
+        // A private mount namespace makes the mount disappear with the test, even if the test is
+        // killed.
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         let mounted = unshare(CloneFlags::CLONE_NEWNS)
             .and_then(|()| mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
@@ -75,11 +76,12 @@ impl Disk {
         Self { folder, is_mounted: mounted.is_ok() }
     }
 
-    /// Leaves no byte free until somebody was refused for it, and a while longer.
+    /// Keeps the disk full until an enqueue has failed or two lease terms have passed, and then for
+    /// a random extra time.
     fn fill(&self, rng: &mut Rng) {
         let ballast = self.folder.path().join("ballast");
         let mut file = File::create(&ballast).unwrap();
-        // A write takes what there is room for; what others give free meanwhile is taken too.
+        // Write until no byte is left. The loop below also fills any space that is freed later.
         for bytes in [vec![1; MIB], vec![1; 1]] {
             while file.write(&bytes).is_ok() {}
         }
@@ -121,7 +123,7 @@ impl Database {
         }
     }
 
-    /// Where the ledger is: beside the database, and not on its disk.
+    /// Returns the path of the ledger, which is not on the database's disk.
     pub(crate) fn ledger(&self) -> PathBuf {
         match self {
             Self::Sqlite { folder, .. } | Self::Postgres { folder, .. } => {
@@ -130,7 +132,8 @@ impl Database {
         }
     }
 
-    /// As nodes are told, by way of what can cut them off.
+    /// Returns the address that nodes connect to. For PostgreSQL, this is the proxy that injects
+    /// faults.
     pub(crate) fn address(&self) -> String {
         match self {
             Self::Sqlite { disk, .. } => disk.folder.path().join("jobs.db").display().to_string(),
@@ -138,7 +141,7 @@ impl Database {
         }
     }
 
-    /// What can be done to it here.
+    /// Returns the faults that can be injected into this database on this machine.
     pub(crate) fn faults(&self) -> Vec<Fault> {
         match self {
             Self::Sqlite { disk, .. } if disk.is_mounted => vec![Fault::Lock, Fault::FullDisk],
@@ -181,8 +184,8 @@ impl Database {
         }
     }
 
-    /// Whether the run of a job under this claim was lost: the generation that had it is over, or it is on
-    /// record that the run has failed.
+    /// Returns whether the job's run under this claim was lost: the claim's generation has ended,
+    /// or an error is recorded for the run.
     pub(crate) fn has_lost(&self, job: JobId, claim: &Claim) -> bool {
         let Claim { node, generation, token } = claim;
         let over = format!("nodes WHERE id = '{node}' AND (generation > {generation} OR reaped)");
@@ -192,7 +195,7 @@ impl Database {
                 let count = format!("SELECT count(*) FROM {over}");
                 database.query_row(&count, [], |row| row.get::<_, i64>(0)).unwrap() > 0
             }
-            // A handler fails there with its transaction.
+            // On PostgreSQL, a run also fails if its transaction does.
             Self::Postgres { server, .. } => {
                 let failed =
                     format!("meshwork.attempt_errors WHERE job = '{job}' AND token = {token}");

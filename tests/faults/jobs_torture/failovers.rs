@@ -4,7 +4,7 @@
 //! shortly before the crash, so that it really misses commits. In both cases:
 //!
 //! - New jobs succeed within five seconds of each promotion.
-//! - No job is left open.
+//! - No job is left unfinished.
 //! - No two runs of a job have the same fencing token.
 //! - A job that succeeded has incremented its counter exactly once.
 

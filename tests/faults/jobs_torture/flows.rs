@@ -1,8 +1,9 @@
-//! A flow that continues, handles a failure, awaits signals and children, and is undone if it fails or
-//! is cancelled. Some are started by a signal, and rewound.
+//! A flow that continues, handles a failure, awaits signals and children, and is compensated if it
+//! fails or is cancelled. Some instances are started by a signal, and some are rewound.
 //!
-//! Its children are jobs of a batch handler and a message to a durable actor, and its compensation is
-//! another message. It also calls an actor. Their states therefore show each effect as often as it happened.
+//! Its children are jobs of a batch handler and a message to a durable actor, and its compensation
+//! is another message. It also calls an actor. The actors' states therefore show how many times
+//! each effect happened.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -82,7 +83,8 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
     cx.compensate("undo", entry("undone")).await?;
     // A rewind keeps this step, so it repeats the call under the same id.
     let id = cx.step("id", async { Ok(JobId::new()) }).await?;
-    // Each attempt would fail with another text.
+    // The error text differs in each attempt, which reveals a step that reruns instead of
+    // replaying.
     let declined = cx.step("card", async { Err::<(), _>(JobError::retry(cx.fencing_token())) });
     let declined = declined.await.unwrap_err().to_string();
     let runs = run..=run + u32::from(is_rewound);
@@ -94,7 +96,8 @@ async fn flow(Flow { fails, run, is_rewound }: Flow, cx: JobContext) -> Result<(
     // The first try has a new id, and so goes straight to the actor.
     let call = Book::message("calls", &Entry(cx.id(), String::new())).id(id);
     cx.step("call", async { Ok(cx.mesh()?.call(call).await?) }).await?;
-    // The first signal races with this timeout. A lost one makes the job sleep beyond the test.
+    // The first signal races with this timeout. If a signal is lost, the job waits for longer than
+    // the test runs.
     let mut numbers = Vec::from_iter(cx.receive::<Number>("early", PAUSE).await?);
     for nth in numbers.len()..2 {
         numbers.extend(cx.receive(&format!("late {nth}"), Duration::from_secs(3_600)).await?);
@@ -136,7 +139,7 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
                 }
             }
             if nth % 4 == 1 {
-                // Whether this takes effect shows in the job's state.
+                // The check reads from the job's state whether the cancellation took effect.
                 let _ = front.cancel_all(vec![id]).await;
             }
         };
@@ -145,7 +148,8 @@ pub(crate) async fn enqueue(front: &Mesh, caller: usize, is_over: &AtomicBool) -
     accepted
 }
 
-/// Rewinds a flow at most once, before it has its second signal. It has to receive the first one again.
+/// Rewinds a flow at most once, before its second signal is sent. The flow must then receive the
+/// first signal again.
 async fn rewind(front: &Mesh, flow: JobId) {
     for _ in 0..25 {
         let Err(RewindError::Running(_) | RewindError::NoSuchStep { .. }) =
@@ -157,7 +161,7 @@ async fn rewind(front: &Mesh, flow: JobId) {
     }
 }
 
-/// Returns the first finished flow whose entries are not those of its outcome.
+/// Describes the first finished flow whose recorded effects do not match its outcome.
 pub(crate) async fn find_wrong(front: &Mesh, rows: &[JobRow]) -> Option<String> {
     let read = async |key| {
         front.actor_state::<Book>(&Tenant::default_tenant(), key).await.unwrap().unwrap_or_default()

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use meshwork::JobId;
 use meshwork_actors::runtime::clock::Clock;
 
-/// What a run did.
+/// An action of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum What {
     Begin,
@@ -19,7 +19,7 @@ pub(crate) enum What {
     End,
 }
 
-/// Under which claim a job was run: no other run of it has the same.
+/// The claim under which a job ran. It is unique among the job's runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) node: String,
@@ -51,7 +51,7 @@ impl FromStr for Claim {
     }
 }
 
-/// One run of a job, by what it did last.
+/// One run of a job, with the times of its first and last actions.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) claim: Claim,
@@ -60,7 +60,7 @@ pub(crate) struct Run {
     pub(crate) has_ended: bool,
 }
 
-/// The file, to be written.
+/// The ledger file, open for appending.
 pub(crate) struct Ledger(File);
 
 impl Ledger {
@@ -71,14 +71,14 @@ impl Ledger {
 
     pub(crate) async fn write(&self, job: JobId, claim: &Claim, what: What) {
         let line = format!("{} {job} {claim} {what:?}\n", Clock.now().as_micros());
-        // The node checks its lease before each poll. So the time of a written line is within the
-        // lease, wherever the process is frozen.
+        // The node checks its lease before each poll. Yielding here ensures that a written line's
+        // timestamp is within the lease, wherever the process is frozen.
         tokio::task::yield_now().await;
         (&self.0).write_all(line.as_bytes()).expect("the ledger takes it");
     }
 }
 
-/// All that was written: the runs of each job, in the order in which they began.
+/// The contents of the ledger: the runs of each job, in the order in which they started.
 pub(crate) struct Runs(HashMap<String, Vec<Run>>);
 
 impl Runs {
@@ -114,7 +114,7 @@ impl Runs {
     }
 }
 
-/// A run that did something after the next one had begun.
+/// Returns two consecutive runs if the first was still active after the second had started.
 pub(crate) fn overlap(runs: &[Run]) -> Option<&[Run]> {
     runs.windows(2).find(|pair| pair[0].last_us > pair[1].begun_us)
 }

@@ -6,7 +6,7 @@ use meshwork::{JobId, Limit, LimitTarget};
 
 use super::ledger::{Runs, peak};
 
-/// A limit, and the name that jobs have in its scope.
+/// A limit key or tenant that has a mesh-wide limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
     Key(&'static str),
@@ -14,7 +14,8 @@ enum Gate {
 }
 
 const GATES: [Gate; 3] = [Gate::Key("partner/a"), Gate::Key("partner/b"), Gate::Tenant("limited")];
-/// Far fewer than a gate has callers, and fewer than one node has slots.
+/// The concurrency limit of each gate. It is far below a gate's number of callers, and below one
+/// node's slots.
 const CONCURRENCY: u32 = 2;
 
 /// Returns the gate of a caller's jobs. Most callers have none.
@@ -41,7 +42,7 @@ pub(crate) fn restrict<J: Job>(job: Enqueue<J>, caller: usize) -> Enqueue<J> {
     }
 }
 
-/// Checks the runs of the jobs of each caller, and returns the most runs at a time for each gate.
+/// Checks that no gate's limit was exceeded, and returns each gate's peak concurrency.
 pub(crate) fn check(jobs_by_caller: &[Vec<JobId>], runs: &Runs) -> [usize; 3] {
     GATES.map(|of| {
         let callers = jobs_by_caller.iter().enumerate().filter(|(n, _)| gate(*n) == Some(of));

@@ -8,10 +8,10 @@
 //! second part, some jobs outlast a lease term, which must not make them run twice. Nodes are
 //! killed or suspended for longer than their lease, and the database fails too:
 //!
-//! - over PostgreSQL: its connections are cut or go silent, its sessions are ended again and again, and the
-//!   server itself crashes, or is stopped, and starts again;
-//! - over SQLite: another program keeps the file locked for longer than a lease, and its disk is full (skipped,
-//!   with a message, where this user may not mount a small one).
+//! - PostgreSQL: connections are cut or stall, sessions are terminated repeatedly, and the server
+//!   crashes or is stopped, and restarts;
+//! - SQLite: another program locks the file for longer than a lease term, and the disk fills up
+//!   (skipped with a message if this user may not mount a small filesystem).
 //!
 //! Then, after a phase without faults:
 //!
@@ -65,13 +65,15 @@ use meshwork_test_support::postgres::{PoolMode, Server};
 const CALLERS: usize = 64;
 /// The additional callers that enqueue jobs with steps.
 const STEP_CALLERS: usize = 8;
-/// One job of this number outlasts a lease.
+/// One in this many jobs outlasts a lease term.
 const LONG_EVERY: usize = 50;
-/// How long the phase without faults may take. Each caller leaves a job to it at most; were all of them long ones,
-/// which are begun alone after a crash, it would take a third of this.
+/// The time limit of the phase without faults. Each caller leaves at most one job for this phase.
+/// Even if all were long jobs that run exclusively after a crash, they would need only a third of
+/// this time.
 const GRACE: Duration = Duration::from_secs(120);
 const FAULT_EVERY: Duration = Duration::from_millis(250);
-/// Counts the jobs whose counter is not 1 if they succeeded in a transaction, and 0 otherwise.
+/// Counts the jobs with a wrong counter. It must be 1 if the job succeeded in a transaction, and 0
+/// otherwise.
 const MISCOUNTED: &str = "
     SELECT count(*) FROM meshwork.job j FULL JOIN counts c ON c.job = j.id
     WHERE coalesce(c.count, 0) <> CASE WHEN j.handler = 'work' AND j.state = 'succeeded' THEN 1 ELSE 0 END";
@@ -104,12 +106,12 @@ fn torture(part: Part, database: fn() -> Database) {
     actix::System::new().block_on(run(part, database(), rng, time));
 }
 
-/// What the nodes have to bear.
+/// The kind of stress that the nodes are put under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// Each other, and busy processors.
+    /// Nodes compete for jobs while the CPUs are busy.
     Race,
-    /// Faults.
+    /// Nodes and the database suffer faults.
     Torture,
 }
 
@@ -123,7 +125,7 @@ impl Part {
 
     fn slots(self) -> usize {
         match self {
-            // More than there are jobs, so that all nodes look for some all the time.
+            // More slots than jobs, so that every node is always trying to claim.
             Self::Race => CALLERS,
             Self::Torture => 4,
         }
@@ -134,7 +136,7 @@ impl Part {
     }
 }
 
-/// What became of the jobs.
+/// The counts of the jobs' outcomes and runs.
 #[derive(Default)]
 struct Tally {
     accepted: usize,
@@ -155,7 +157,7 @@ impl Tally {
     }
 }
 
-/// A node's process, started again whenever it has ended.
+/// A node's process, which is restarted whenever it exits.
 struct Node {
     setup: String,
     child: Process,
@@ -192,7 +194,7 @@ async fn run(part: Part, database: Database, rng: Rng, time: Duration) {
         ledger: database.ledger(),
         is_hurried: true,
     };
-    // It only enqueues, and is in this process, which nothing happens to but to its database.
+    // This node only enqueues. It runs in the test's process, so only database faults affect it.
     let front = setup("front".into(), vec![]).builder().slots(0).start().await.unwrap();
     limits::set(&front).await;
     let seeds = vec![front.gossip_addr().to_string()];
@@ -274,7 +276,7 @@ fn kill_in_steps(database: fn() -> Database) {
     });
 }
 
-/// Keeps the processors busy with two threads each.
+/// Keeps each CPU busy with two spinning threads.
 fn starve(nodes: Vec<Node>, until: Instant) -> Vec<Node> {
     let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
@@ -285,7 +287,7 @@ fn starve(nodes: Vec<Node>, until: Instant) -> Vec<Node> {
     nodes
 }
 
-/// What is done to the nodes, or to their database.
+/// A fault of a node or of the database.
 #[derive(Clone, Copy)]
 enum Blow {
     Kill,
@@ -293,11 +295,11 @@ enum Blow {
     Database(Fault),
 }
 
-/// Faults, one after another, and the nodes as they are then.
+/// Injects faults one after another until `until`, and returns the nodes.
 fn hurt(mut nodes: Vec<Node>, database: &Database, mut rng: Rng, until: Instant) -> Vec<Node> {
     let mut blows = vec![Blow::Kill, Blow::Kill, Blow::Kill, Blow::Freeze];
     blows.extend(database.faults().into_iter().map(Blow::Database));
-    // At least once each.
+    // The first round always completes, so every fault occurs at least once.
     let mut is_first = true;
     while is_first || Instant::now() < until {
         rng.shuffle(&mut blows);
@@ -339,7 +341,7 @@ async fn enqueue(front: &Mesh, part: Part, caller: usize, is_over: &AtomicBool) 
     accepted
 }
 
-/// Enqueues one job with steps after another, until the faults are over.
+/// Enqueues jobs with steps, one at a time, until the faults are over.
 async fn enqueue_staged(front: &Mesh, is_over: &AtomicBool) -> Vec<JobId> {
     let mut accepted = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
@@ -348,12 +350,12 @@ async fn enqueue_staged(front: &Mesh, is_over: &AtomicBool) -> Vec<JobId> {
     accepted
 }
 
-/// Enqueues a job until it is accepted, then waits until its outcome is told: or there would be more jobs than the
-/// nodes can do.
+/// Retries an enqueue until the job is accepted. Then awaits the outcome, so that callers do not
+/// enqueue more jobs than the nodes can run.
 async fn enqueue_one<J: Job>(front: &Mesh, job: Enqueue<J>, is_over: &AtomicBool) -> JobId {
     let began = Instant::now();
     let ticket = loop {
-        // With the same id at each try: none is stored twice.
+        // Every try uses the same id, so no job is stored twice.
         match front.enqueue(job.clone()).await {
             Ok(ticket) => break ticket,
             Err(error) if error.is_retryable() && began.elapsed() < GRACE => {
@@ -374,7 +376,7 @@ async fn enqueue_one<J: Job>(front: &Mesh, job: Enqueue<J>, is_over: &AtomicBool
     }
 }
 
-/// The rows of these jobs, once all have ended.
+/// Waits until all these jobs have finished, and returns their rows.
 async fn settle(front: &Mesh, jobs: &[JobId], nodes: &mut [Node]) -> Vec<JobRow> {
     let until = Instant::now() + GRACE;
     loop {
@@ -430,7 +432,8 @@ fn check(rows: &[JobRow], runs: &Runs, database: &Database) -> Tally {
     tally
 }
 
-/// What the handlers have counted in the transactions of their jobs. Long ones have none.
+/// Asserts that each successful job incremented its counter exactly once. Long jobs have no
+/// transaction, and so no counter.
 fn counted_once(server: &Server, rows: &[JobRow]) {
     assert_eq!(server.ask("postgres", MISCOUNTED), "0", "jobs that have not counted exactly once");
     let succeeded = rows.iter().filter(|row| row.state == JobState::Succeeded).count();

@@ -14,13 +14,13 @@ use super::{flows, steps};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(10);
-/// A lease and a half.
+/// The number of steps that takes one and a half lease terms.
 const LONG_STEPS: u32 = 300;
 
 /// The node of this process, once it has started.
 static NODE: SetOnce<Mesh> = SetOnce::const_new();
 
-/// Takes this number of steps, and tells under which claim.
+/// A job that runs for this number of steps, and returns its claim.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Work {
     pub(crate) steps: u32,
@@ -31,7 +31,8 @@ impl Job for Work {
     type Output = String;
 }
 
-/// The same for longer than a lease, and without a transaction: over PostgreSQL hardly one would live as long.
+/// Like [`Work`], but outlasts a lease term. It has no transaction, because few would survive
+/// PostgreSQL's faults for that long.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Long;
 
@@ -40,7 +41,7 @@ impl Job for Long {
     type Output = String;
 }
 
-/// What a node is started with.
+/// The settings of a node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Setup {
     pub(crate) name: String,
@@ -86,7 +87,8 @@ async fn long(_: Long, cx: JobContext, ledger: Data<Ledger>) -> Result<String, J
     work(Work { steps: LONG_STEPS }, cx, ledger).await
 }
 
-/// Counts in the transaction of its job, before it does its work and again after it: none stands alone.
+/// Creates the job's counter before the work and increments it afterwards. Both writes are in the
+/// job's transaction, so neither commits alone.
 async fn count(
     job: Work,
     cx: JobContext,
@@ -101,7 +103,7 @@ async fn count(
     Ok(claim)
 }
 
-/// Lives as a node until it ends, or is ended.
+/// Runs a node until it stops or the process is killed.
 pub(crate) fn run(setup: &str) {
     let setup: Setup = serde_json::from_str(setup).expect("a setup");
     actix::System::new().block_on(async {
@@ -110,7 +112,7 @@ pub(crate) fn run(setup: &str) {
                 assert!(NODE.set(mesh.clone()).is_ok(), "a process is one node");
                 eprintln!("{} has stopped: {}", setup.name, mesh.stopped().await);
             }
-            // The database is away; the next process may find it.
+            // The database is unavailable. The restarted process tries again.
             Err(error) => eprintln!("{} does not start: {error}", setup.name),
         }
     });

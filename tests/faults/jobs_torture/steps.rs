@@ -129,10 +129,10 @@ async fn emitted(front: &Mesh, row: &JobRow) -> Vec<u64> {
     items.into_iter().map(|item| item.value).collect()
 }
 
-/// Checks the finished jobs against the ledger and the effects. Returns the number of runs of steps
-/// that were not stored.
+/// Checks the finished jobs against the ledger and the effects. Returns how many step runs ended
+/// without a stored result.
 pub(crate) async fn check(front: &Mesh, rows: &[JobRow], database: &Database) -> usize {
-    // By job and step, the token of the run whose result is stored.
+    // For each job and step, the token of the run whose result is stored.
     let mut stored = BTreeMap::<String, u64>::new();
     for row in rows {
         let steps = front.steps(row.id).await.unwrap();

@@ -1,4 +1,4 @@
-//! Turns the host's events into metrics, log lines and job events.
+//! Converts the host's events into metrics, log lines and job events.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl Reports {
         }
     }
 
-    /// Logs a failed request. Returns `false` if another was logged a moment ago.
+    /// Logs a failed request. Returns `false` if the log line was throttled.
     pub(super) fn store_failed(&self, error: &StoreError) -> bool {
         let Some(untold) = self.store_errors.admit(Clock.now()) else { return false };
         if !log_if_gone(error) {

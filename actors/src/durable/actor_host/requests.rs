@@ -10,7 +10,7 @@ use meshwork_protocol::store::{ClaimAndReport, Finish, Insert, NextDue, Release,
 use crate::live::handle::Live;
 use crate::store::messages::{AskStore, Call};
 
-/// The store, by the requests that the host sends to it.
+/// One store recipient for each type of request that the host sends.
 #[derive(Clone)]
 #[allow(missing_docs, reason = "each has the name of its request")]
 pub struct StoreRecipients {
@@ -23,12 +23,12 @@ pub struct StoreRecipients {
     pub claim: Recipient<Call<ClaimAndReport>>,
     pub look: Recipient<Call<NextDue>>,
     pub route: Recipient<Call<Route>>,
-    /// Takes the committed states to their watchers.
+    /// Announces committed actor states to their watchers.
     pub live: Live,
 }
 
 impl StoreRecipients {
-    /// Sends a request before it returns, and awaits the response.
+    /// Sends a request immediately, and returns a future of the response.
     pub fn ask(&self, request: Request) -> BoxFuture<'static, Response> {
         match request {
             Request::Open(it) => self.open.call(it).map(Response::Open).boxed(),

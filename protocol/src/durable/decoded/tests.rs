@@ -35,7 +35,8 @@ fn stored(state: &str) -> Stored {
     Some(format!(r#"{{"format":0,"state":{state},"guarded":true}}"#).into())
 }
 
-/// Returns the record after a node with the type `T` has changed it on this day.
+/// Applies `change` on the given `day`, as a node whose state type is `T`, and returns the new
+/// record.
 fn change<T: Type>(record: Stored, day: u64, change: impl FnOnce(&mut T)) -> Stored {
     let codec = Json::<T>(PhantomData);
     let mut actor = Decoded::load(&codec, record).unwrap();

@@ -1,4 +1,4 @@
-//! What a host knows of one actor.
+//! The host's bookkeeping for one actor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,40 +12,44 @@ use crate::store::limits::TURN_MESSAGES_MAX;
 use crate::store::turns::{State, StateKey};
 use crate::time::Instant;
 
-/// Marks a stored call that may have crashed a node. It delays nothing, and every store keeps it. Such a
-/// message is never a follower, because only a leader is charged with a crash.
+/// Marks a stored call that may have crashed a node. This value causes no delay, and every store
+/// preserves it. A marked message always leads its turn, because only a leader is charged with a
+/// crash.
 pub(super) const MUST_LEAD: Due = Due::After { ms: 0 };
 
 /// A message that is not stored, and whose caller waits.
 #[derive(Debug)]
 pub(super) struct Call {
-    /// The caller's node unless it is this one, and its number there.
+    /// The caller's node (`None` for this node), and the call's number on that node.
     pub(super) caller: (Option<NodeId>, u64),
     pub(super) key: StateKey,
     pub(super) job: Arc<JobSpec>,
     /// Grows with each call that enters a mailbox.
     pub(super) number: u64,
-    /// When it entered the mailbox or was passed on.
+    /// When the call entered the mailbox or was forwarded.
     pub(super) since: Instant,
     pub(super) hops: u8,
-    /// Whether it may run before it is stored.
+    /// Whether the call may run before it is stored.
     pub(super) is_new: bool,
 }
 
-/// What the host remembers between turns. All of it may be stale, and commits check it.
+/// The data about an actor that the host caches between turns. It may be stale, so commits validate
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     pub(super) state: State,
     pub(super) timers: Vec<JobId>,
     /// Whether the store had nothing for the actor to do, so that a call can run without a read.
     pub(super) is_clear: bool,
-    /// This many messages get a turn each, because one of them may spoil a turn or crash the node.
+    /// The number of upcoming messages that each run in a turn of their own, because one of them
+    /// may fail a shared turn or crash the node.
     pub(super) alone: usize,
-    /// The symptom of the state's unknown fields.
+    /// The hash that identifies the state's unknown fields.
     pub(super) symptom: Option<u64>,
-    /// The last stored message that was left to a peer because of that.
+    /// The last stored message that was handed to a peer because of a state mismatch.
     pub(super) passed: Option<JobId>,
-    /// When the calls arrived that were stored since, oldest first. The store only knows their insertion.
+    /// The arrival times of calls that were later stored, oldest first. The store knows only their
+    /// insertion times.
     pub(super) arrivals: Vec<(JobId, Instant)>,
 }
 
@@ -56,7 +60,7 @@ impl Known {
         arrivals.map(|(job, since)| (*job, elapsed_ms(*since, now))).collect()
     }
 
-    /// Forgets the arrival of a message that has run, and of those before it.
+    /// Forgets the arrival times of a message that has run and of all earlier messages.
     pub(super) fn forget_arrivals(&mut self, job: JobId) {
         if let Some(at) = self.arrivals.iter().position(|it| it.0 == job) {
             self.arrivals = self.arrivals.split_off(at + 1);
@@ -75,18 +79,18 @@ pub(super) fn elapsed_ms(since: Instant, now: Instant) -> u64 {
     (elapsed - elapsed / 500).as_millis() as u64
 }
 
-/// How sure it is that the store has something for the actor.
+/// Whether the actor should read the store for new work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stirred {
     #[default]
     No,
-    /// A busy host leaves this to its claims.
+    /// The store may have a message. A busy host skips the read, and lets a claim find the message.
     Hinted,
-    /// This node holds a timer, or has to learn what has become of a request.
+    /// A read is required: this node has claimed a timer, or must learn the outcome of a request.
     Surely,
 }
 
-/// What the last read has found behind the front of the key.
+/// The messages that may follow the leader, according to the last read.
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) followers: Vec<Arc<JobSpec>>,
@@ -98,13 +102,14 @@ pub(super) struct View {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cast {
     pub(super) messages: Vec<Arc<ClaimedJob>>,
-    /// How many of them are stored.
+    /// How many of the messages are stored.
     pub(super) stored: usize,
     /// The number of the first call. If the mailbox no longer begins with it, the calls have been stored.
     pub(super) first_call: Option<u64>,
 }
 
-/// The end of a turn whose calls have to be stored first. It counts if they then lead on the same state.
+/// The outcome of a turn whose calls must be stored first. It is reused if the next turn starts
+/// with the same messages and the same state.
 #[derive(Debug)]
 pub(super) struct Kept {
     pub(super) basis: (i64, Vec<JobId>),
@@ -112,34 +117,34 @@ pub(super) struct Kept {
     pub(super) ran: Ran,
 }
 
-/// What an actor waits for.
+/// The phase of a busy actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Nothing.
+    /// Ready to advance.
     #[default]
     Ready,
-    /// A seat.
+    /// Waiting for a turn slot.
     Queued(Lane),
-    /// A read, which was requested before the call with this number arrived.
+    /// Waiting for a read, which was requested before the call with this number arrived.
     Opening(u64),
-    /// Another request to the store.
+    /// Waiting for a write to the store.
     Writing,
-    /// The crash suspects before it.
+    /// Waiting for earlier crash suspects.
     Suspect,
-    /// The task with this number.
+    /// Running as the task with this number.
     Running(u64),
-    /// The peers that may be able to read its state.
+    /// Waiting for peers to answer whether they can read the actor's state.
     Asking,
-    /// The next sweep, after repeated failures.
+    /// Waiting for the next sweep, after repeated failures.
     Resting,
 }
 
-/// The front of the key, on which this node has a claim.
+/// The actor's first stored message, which this node has claimed.
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) job: Arc<ClaimedJob>,
     pub(super) is_started: bool,
-    /// Whether its start has been reported.
+    /// Whether the attempt's start has been reported.
     pub(super) has_begun: bool,
 }
 
@@ -153,7 +158,7 @@ impl From<ClaimedJob> for Leader {
 #[derive(Debug)]
 pub(super) struct Actor {
     pub(super) key: StateKey,
-    /// The name of its type, which is empty if this node has no such type.
+    /// The name of the actor's type, or empty if this node has no such type.
     pub(super) kind: Arc<str>,
     pub(super) known: Known,
     pub(super) phase: Phase,
@@ -161,7 +166,7 @@ pub(super) struct Actor {
     pub(super) mailbox: VecDeque<Call>,
     /// Whether calls from the mailbox are being stored. No turn begins meanwhile.
     pub(super) is_storing: bool,
-    /// The first arrival among the calls that were stored after the last read was requested.
+    /// The earliest arrival time among the calls stored since the last read was requested.
     pub(super) unreported: Option<Instant>,
     pub(super) stirred: Stirred,
     pub(super) leader: Option<Leader>,
@@ -203,7 +208,7 @@ impl Actor {
         (self.stirred, self.known.is_clear) = (self.stirred.max(stirred), false);
     }
 
-    /// Returns the next message, as far as it is known.
+    /// Returns the next message, if the host knows of one.
     pub(super) fn first(&self) -> Option<&Arc<JobSpec>> {
         self.leader.as_ref().map(|it| &it.job.spec).or(self.mailbox.front().map(|call| &call.job))
     }

@@ -1,4 +1,4 @@
-//! Takes a call to its actor, and to the store if it cannot be answered soon.
+//! Routes a call to its actor, and stores the call if it cannot be answered soon.
 //!
 //! Storing a call is always safe, even while a turn here or elsewhere is committing it. Both insert the
 //! same id, and only the first has an effect.
@@ -24,7 +24,7 @@ use crate::store::turns::StateKey;
 use crate::store::{Insert, Inserted, NewJob, StoreError, StoreResult};
 
 impl Host {
-    /// Takes the call of a caller on this node.
+    /// Handles a call from a caller on this node.
     pub(super) fn call(&mut self, caller: u64, job: JobSpec, is_of_handler: bool) {
         self.handlers.extend(is_of_handler.then_some((caller, false)));
         let is_new =
@@ -33,7 +33,7 @@ impl Host {
             self.config.here.contains(&job.handler) && !self.accepts.contains(&job.handler);
         let is_welcome = is_of_handler || !self.is_draining;
         let may_route = is_welcome && !is_job && self.config.known.contains_key(&job.handler);
-        // A closed host is the last resort.
+        // As a last resort, use this host even if it is closed.
         let me = || (self.is_leased && self.hosts(&job)).then(|| self.owner.node.clone());
         let node = self.host_of(&job).or_else(me).filter(|_| may_route);
         let call = self.admit((None, caller), node.as_ref().map(|_| job), 0, is_new);
@@ -161,7 +161,8 @@ impl Host {
         owner.or_else(|| is_able(me).then_some(me)).cloned()
     }
 
-    /// Returns the affinity for a job: `preferred` if it has no key, unless that node cannot run it.
+    /// Chooses a job's affinity on the ring. A job without a key stays on `preferred` if that node
+    /// can run it.
     pub(super) fn place(&self, job: &JobSpec, preferred: &NodeId) -> NodeId {
         let (router, of) = (&self.mesh.router, HandlerQueue::of(job));
         let runs = |node: &NodeId| {
@@ -188,7 +189,7 @@ impl Host {
         self.suspects_repeats_until = self.now + REPEATS_SUSPECTED_FOR;
         self.unlinked.retain(|_, until| self.now < *until);
         if self.unlinked.insert(node.clone(), self.now + PEER_PAUSE).is_none() {
-            // This stands for the announcements that it may have missed.
+            // The nudge replaces any announcements that the peer has missed.
             self.effects.push_back(Effect::Nudge(node.clone(), Nudge::now(0)));
         }
         let calls: Vec<_> = self.relayed.extract_if(.., |_, (to, _)| to == node).collect();
@@ -197,7 +198,8 @@ impl Host {
         self.resume_settled();
     }
 
-    /// Stores a call that another node has not answered. That node may have handled it, or died of it.
+    /// Stores a forwarded call that the peer has not answered. The call may have been handled
+    /// there, or may have crashed the peer.
     fn take_back(&mut self, call: Call) {
         let call = Call { is_new: false, ..call };
         if self.hosts(&call.job) {
@@ -207,7 +209,8 @@ impl Host {
         }
     }
 
-    /// Notifies `node` of a job that this node has stored. The actor of a due message is named.
+    /// Notifies `node` of a job that this node has stored. For a due message, the notification
+    /// names the actor.
     pub(super) fn announce(&mut self, job: &JobSpec, node: NodeId) {
         let due_in = Duration::from_millis(match job.due {
             Due::AtOnce => 0,
@@ -229,7 +232,8 @@ impl Host {
 
     // The store.
 
-    /// Returns whether `job` is free of pauses and mesh-wide limits, if the store has said so recently.
+    /// Returns whether `job` is free of pauses and mesh-wide limits, or `None` if the store has not
+    /// reported that recently.
     pub(super) fn clearance(&self, job: &JobSpec) -> Option<bool> {
         let (is_free, until) = self.clearances.get(&(job.tenant.clone(), HandlerQueue::of(job)))?;
         (self.now < *until).then_some(*is_free)
@@ -258,7 +262,8 @@ impl Host {
         self.with_each(is_late, Self::store_mailbox);
     }
 
-    /// Stores all calls of an actor. If it can, the first also becomes the leader.
+    /// Stores all calls in an actor's mailbox. If possible, the first call is also claimed as the
+    /// leader.
     pub(super) fn store_mailbox(&mut self, actor: &mut Actor) {
         if actor.mailbox.is_empty() || std::mem::replace(&mut actor.is_storing, true) {
             return;
@@ -308,7 +313,7 @@ impl Host {
                     self.reply(call, Reply::Stored);
                 }
             }
-            // Only the claim needed the lease.
+            // Retry without claiming, because only the claim needs the lease.
             Err(StoreError::LeaseLost(_)) => return self.insert(calls, is_of_mailbox, false),
             // One bad message must not fail the others.
             Err(StoreError::Unusable(_)) if calls.len() > 1 => {

@@ -1,7 +1,8 @@
 //! Writes the results of a turn, the failure of a message and the firing of a timer.
 //!
-//! Only a stored message can fail, because attempts, backoff and dead letters belong to the store. A call
-//! that fails is therefore stored first, and its error counts if it then leads on the same state.
+//! Only a stored message can fail, because the store tracks attempts, backoff and dead letters. A
+//! failed call is therefore stored first. Its error is recorded if it then leads a turn on the same
+//! state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ impl Host {
             }
             Ran::Done(it) => self.keep(actor, it.answers.len(), Ran::Done(it)),
             Ran::Failed(failure) if actor.cast.stored > 0 => self.fail(actor, failure),
-            // The time for which other nodes may try to decode it begins with a stored attempt.
+            // Store the call, because the period in which other nodes may try to decode it starts
+            // with a stored attempt.
             Ran::Failed(Failure { end: AttemptEnd::NotStarted { .. }, .. }) => {
                 self.give_up_calls(actor);
             }
@@ -43,7 +45,7 @@ impl Host {
         }
     }
 
-    /// Keeps the end of a turn of `len` messages until its calls are stored.
+    /// Keeps the outcome of a turn of `len` messages until its calls are stored.
     fn keep(&mut self, actor: &mut Actor, len: usize, ran: Ran) {
         let messages = actor.cast.messages[..len].iter().map(|job| job.spec.id).collect();
         actor.kept = Some(Kept {
@@ -54,7 +56,7 @@ impl Host {
         self.give_up_calls(actor);
     }
 
-    /// Stores the calls of the turn, which is then read again.
+    /// Stores the turn's calls, and makes the actor read the store again.
     pub(super) fn give_up_calls(&mut self, actor: &mut Actor) {
         if actor.has_calls_of_turn() {
             self.store_mailbox(actor);
@@ -100,7 +102,8 @@ impl Host {
 
     /// Fires the timer that a read has found, unless calls arrived before it was due.
     ///
-    /// `calls_below` is set if the actor has no stored message, and is then as in a [`View`].
+    /// `calls_below` is set if the actor has no stored message. It has the same meaning as in
+    /// [`View`].
     pub(super) fn timer_is_next(
         &mut self,
         actor: &mut Actor,
@@ -124,7 +127,8 @@ impl Host {
         actor.stir(Stirred::Surely);
     }
 
-    /// Replaces a due timer by its message. The jobs of void timers are deleted instead.
+    /// Replaces a due timer's job with its message. If the record no longer lists the timer,
+    /// deletes the jobs of all unlisted timers instead.
     fn fire(&mut self, actor: &mut Actor, timer: &JobSpec, late: Duration) {
         let known = &actor.known;
         let mut turn = CloseTurn::new(actor.key.clone(), known.state.version);
@@ -148,7 +152,8 @@ impl Host {
                     .filter(|job| *job != timer.id && !timers.has(*job));
                 turn.voids = others.chain([timer.id]).collect();
             }
-            // A later version has written the record, and leaves no void timers.
+            // A newer version wrote the record. It leaves no jobs of removed timers behind, so the
+            // timer fires.
             Err(_) => {}
         }
         let message = NewJob { spec: message.into(), affinity, claim: false, start: false };
@@ -157,7 +162,8 @@ impl Host {
         self.close(actor, turn);
     }
 
-    /// Returns a turn that delays the timer of `refused`. Otherwise each tick would have a new crash budget.
+    /// Returns a turn that delays the timer that `refused` tried to fire. Without the delay, each
+    /// tick would get a fresh crash budget.
     fn delay_timer(&mut self, actor: &Actor, refused: &CloseTurn) -> Option<CloseTurn> {
         let ((timer, message), state) = (refused.fires.as_ref()?, &actor.known.state);
         let mut record: Record = serde_json::from_str(state.record.as_deref()?).ok()?;
@@ -232,7 +238,7 @@ impl Host {
         }
         actor.conflicts = 0;
         let Some(first) = actor.cast.messages.first().cloned() else {
-            // A timer has fired, and may have taken the leader's place.
+            // A timer has fired, and its message may now be ahead of the leader.
             return actor.stir(Stirred::Surely);
         };
         actor.cast.messages.iter().rev().for_each(|job| known.forget_arrivals(job.spec.id));
@@ -241,10 +247,12 @@ impl Host {
         self.answer(actor, turn);
         self.free_place(actor);
         self.end_turn(actor);
-        // The owner would not know that the next messages have to run alone.
+        // Stay on this node while messages must run alone, because the key's owner would not know
+        // that they must.
         let may_move = actor.mailbox.is_empty() && actor.known.alone == 0;
         match has_more.then(|| self.host_of(&first.spec)) {
-            // Calls go to the owner, and would all have to be stored while the actor is busy here.
+            // Move the actor back to its key's owner. Calls go there, and would all have to be
+            // stored while the actor is busy here.
             Some(Some(owner)) if owner != self.owner.node && may_move => {
                 self.effects.push_back(Effect::Send(
                     owner,
@@ -286,7 +294,7 @@ impl Host {
         }
     }
 
-    /// Notifies the messages and jobs that may wait for the leader's place under a mesh-wide limit.
+    /// Wakes the messages and jobs that may be waiting for the leader's permit.
     fn free_place(&mut self, actor: &Actor) {
         if let Some(leader) = actor.leader.as_ref().filter(|it| it.job.permit != Permit::None) {
             self.leave_to_claims();
@@ -312,12 +320,14 @@ impl Host {
         self.finish(actor, disposition, Run { ahead_ms: 0, ran_ms: Run::millis(ran), log }, heir);
     }
 
-    /// Returns the next node to try a message. It is pinned only for the sake of the cached state.
+    /// Returns the next node that should try a message. Ignores pinning, which for messages only
+    /// serves to reuse the cached state.
     pub(super) fn successor(&self, job: &JobSpec) -> Option<NodeId> {
         self.mesh.router.peers().successor(&JobSpec { pinned: false, ..job.clone() }).cloned()
     }
 
-    /// Ends the leader's attempt without a result. `heir` is the node that should run it next.
+    /// Finishes the leader's attempt without a result, and optionally names the node that should
+    /// run the message next.
     pub(super) fn finish(
         &mut self,
         actor: &mut Actor,
@@ -349,7 +359,7 @@ impl Host {
         self.end_turn(actor);
         (actor.known.is_clear, actor.conflicts) = (false, 0);
         match disposition.delay() {
-            // The audits end an attempt whose end the store refuses.
+            // The store rejected the write. A later audit of the claims finishes the attempt.
             _ if is_recorded.is_err() => {}
             Some(delay) => {
                 let ms = u64::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);

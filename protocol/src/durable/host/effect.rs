@@ -18,7 +18,7 @@ use crate::store::{
     ClaimDue, Finish, Insert, Inserted, NextDue, Release, Start, StoreError, StoreResult, Upcoming,
 };
 
-/// What a host is told.
+/// An input of the host.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "inputs are not queued")]
 pub enum Input {
@@ -31,13 +31,14 @@ pub enum Input {
         /// Whether the caller is a handler or a singleton, whose calls a draining node still serves.
         is_of_handler: bool,
     },
-    /// Such a caller has stopped waiting. This follows each of their replies except [`Reply::Done`].
+    /// A calling handler or singleton has stopped waiting. This follows every reply to such a
+    /// caller except [`Reply::Done`].
     HandlerLeft(u64),
     /// Another node has sent a frame.
     Frame(NodeId, Frame),
     /// Frames to or from this node may have been lost.
     LinkLost(NodeId),
-    /// The dispatcher has news.
+    /// The dispatcher has sent an event.
     Tidings(Tidings),
     /// The store has responded.
     Response(Response),
@@ -66,7 +67,7 @@ pub enum Request {
     Start(Start),
     Finish(Finish),
     Release(Release),
-    /// Several are in flight, so each has a number.
+    /// An insert, numbered because several can be in flight.
     Insert(u64, Insert),
     Claim(ClaimDue),
     Look(NextDue),
@@ -104,7 +105,7 @@ impl Response {
     }
 }
 
-/// What a host asks for.
+/// An effect of the host.
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Send a request to the store.
@@ -119,7 +120,7 @@ pub enum Effect {
     Inspect {
         /// The node that asks.
         peer: NodeId,
-        /// Identifies its question.
+        /// Identifies the peer's question.
         question: u64,
         /// The name of a type that this node hosts.
         actor: Arc<str>,
@@ -130,39 +131,42 @@ pub enum Effect {
     Send(NodeId, Frame),
     /// Let the dispatcher nudge a node, which may be this one.
     Nudge(NodeId, Nudge),
-    /// Let the dispatcher reject the new messages of exactly these tenants, whose stored ones wait so long.
+    /// Make the dispatcher reject new messages of exactly these tenants. Each value is the waiting
+    /// time of the tenant's stored messages.
     Shed(BTreeMap<Tenant, Duration>),
     /// Answer a caller on this node.
     Reply(u64, Reply),
-    /// Count or log something.
+    /// Report an event.
     Event(Event),
     /// The host is closed and has nothing left to do.
     Idle,
 }
 
-/// What a host reports to people and to the callers that await stored messages.
+/// An event for logs, metrics and the callers that await stored messages.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A call has become a job in the store.
     Accepted(Arc<JobSpec>),
-    /// An attempt has begun. For a message without a claim, this is reported only after its commit.
+    /// An attempt has started. For a message without a claim, this is reported only after its
+    /// commit.
     Began(Arc<ClaimedJob>),
-    /// The end of an attempt is committed.
+    /// An attempt's outcome is committed.
     Ended {
         /// The attempt.
         job: Arc<ClaimedJob>,
-        /// What has become of the message.
+        /// The outcome of the attempt.
         disposition: Disposition,
-        /// How long its handler ran.
+        /// How long the handler ran.
         ran: Duration,
-        /// Whether its caller gets the result as a [`Reply`].
+        /// Whether the caller gets the result as a [`Reply`].
         is_answered: bool,
     },
     /// An actor's state was read from the store.
     Loaded(StateKey),
     /// Neither this node nor a peer can read an actor's state.
     Unreadable(StateKey),
-    /// A repeating timer gets this job and delay, because its last message has died in crashes.
+    /// A repeating timer was delayed because crashes made its last message a dead letter. The
+    /// values are its new job and the delay.
     TimerDelayed(Arc<JobSpec>, Duration),
     /// The receiver of an actor's signal is unknown or has finished.
     Undelivered(StateKey, PostSignal),

@@ -1,9 +1,10 @@
-//! Leaves an actor to a node whose code fits its state, as during a rolling deployment.
+//! Hands an actor over to a node whose code matches its state, for example during a rolling
+//! deployment.
 //!
 //! | the state | a peer can read all of it | no peer can |
 //! |---|---|---|
 //! | has unknown fields | The messages go to that peer. | They run here, and the fields are shelved. |
-//! | cannot be read | The messages go to that peer. | They wait in the store, and visit each node in turn. |
+//! | cannot be read | The messages go to that peer. | They wait in the store, and are tried on each node round-robin. |
 
 use std::time::Duration;
 
@@ -22,9 +23,11 @@ use crate::store::Run;
 use crate::store::limits::UNREADABLE_STATE_DELAY;
 use crate::store::turns::StateKey;
 
-/// Only peers that can run the message are asked, so its handler and queue are part of the question.
+/// Returns the id of the question whether peers can read the actor's state. Only peers that can run
+/// the message are asked, so the id covers its handler and queue.
 ///
-/// A peer that has returned a message was judged by another state, so that question is about this one.
+/// If a peer has handed the message back, its cached answer was about a different state. The id
+/// then also covers this state's version, which forces a new question.
 fn question(Actor { known, .. }: &Actor, symptom: u64, job: &JobSpec) -> u64 {
     let is_returned = known.passed == Some(job.id);
     let symptom = symptom ^ if is_returned { known.state.version.cast_unsigned() } else { 0 };
@@ -33,8 +36,8 @@ fn question(Actor { known, .. }: &Actor, symptom: u64, job: &JobSpec) -> u64 {
 }
 
 impl Host {
-    /// Returns the peer that can run `job` on a state with this symptom, if any. Returns `None` if the
-    /// peers have not been asked.
+    /// Returns a peer that can run `job` on a state with this mismatch. Returns `Some(None)` if
+    /// there is no such peer, and `None` if the peers have not been asked.
     pub(super) fn reader(
         &self,
         actor: &Actor,
@@ -115,7 +118,7 @@ impl Host {
         self.resume(&waiting);
     }
 
-    /// Runs the turns again that have waited for the peers.
+    /// Resumes the actors that were waiting for the peers' answers.
     pub(super) fn resume(&mut self, waiting: &[StateKey]) {
         waiting.iter().for_each(|key| self.with(key, |_, actor| actor.phase = Phase::Ready));
     }

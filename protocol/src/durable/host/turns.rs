@@ -1,7 +1,8 @@
-//! Takes an actor from its seat to a running task.
+//! Advances an actor from acquiring a turn slot to running a task.
 //!
-//! A call to an actor whose last turn left nothing in the store runs on the cached state, and its commit
-//! checks that guess. Every other turn begins with a read, which also confirms the claim on its leader.
+//! If an actor's last turn left no messages in the store, a call runs optimistically on the cached
+//! state, and the commit validates that state. Every other turn starts with a read, which also
+//! confirms the claim on its leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +20,12 @@ use crate::store::limits::{BATCH_UNITS_MAX, TURN_MESSAGES_MAX};
 use crate::store::turns::{StateKey, may_follow};
 use crate::store::{Release, StoreResult};
 
-/// Lets 128 reads share a request, whose response can have a state for each.
+/// The weight of one read. It limits a request to 128 reads, because the response can contain a
+/// state for each.
 const READ_UNITS: usize = BATCH_UNITS_MAX / 128;
 
 impl Host {
-    /// Lets an actor take steps until it has to wait. One with nothing to do returns to the cache.
+    /// Advances an actor until it has to wait. An actor with nothing to do returns to the cache.
     pub(super) fn step(&mut self, key: StateKey) {
         let Some(mut actor) = self.busy.remove(&key) else { return };
         while actor.phase == Phase::Ready && !actor.is_storing {
@@ -75,7 +77,7 @@ impl Host {
         let clearance = actor.mailbox.front().and_then(|call| self.clearance(&call.job));
         let must_store =
             !self.is_leased || actor.conflicts >= CONFLICTS_MAX || clearance == Some(false);
-        // A leader that is ready goes first, or a stream of such calls could keep it waiting.
+        // A ready leader runs before calls are stored. Otherwise a stream of calls could starve it.
         if actor.leader.is_none()
             && actor.mailbox.front().is_some_and(|call| must_store || !call.is_new)
         {
@@ -97,7 +99,7 @@ impl Host {
         match &actor.leader {
             _ if needs_read && actor.view.is_none() => self.open(actor),
             Some(leader) if !leader.is_started && leader.job.is_suspect => {
-                // The crash may have come from any message of its turn.
+                // Any message of the interrupted turn may have caused the crash.
                 (actor.phase, actor.known.alone) = (Phase::Suspect, TURN_MESSAGES_MAX);
                 self.suspects.push_back((actor.key.clone(), self.now));
             }
@@ -123,7 +125,7 @@ impl Host {
         (actor.view, actor.kept, actor.cast) = (None, None, Cast::default());
     }
 
-    /// Makes the actor read again, because the store was not as expected.
+    /// Makes the actor read the store again after a conflict.
     pub(super) fn start_over(&mut self, actor: &mut Actor) {
         actor.stir(Stirred::Surely);
         (actor.view, actor.conflicts) = (None, actor.conflicts.saturating_add(1));
@@ -132,7 +134,8 @@ impl Host {
 
     // Reads.
 
-    /// Returns `true` if a request may start any message of the actor, before the node's limits have seen it.
+    /// Returns `true` if a store request may start any message of the actor without checking the
+    /// node's own limits first.
     pub(super) fn may_claim(&self, Actor { key, kind, .. }: &Actor) -> bool {
         let mut limited = self.config.sharing.handlers.keys();
         self.is_open()

@@ -52,7 +52,8 @@ pub enum ActorError {
     Store(#[from] StoreError),
 }
 
-/// Returns the key of an actor's state. The records of singletons and of the history have no such key.
+/// Validates an address, and returns the key of the actor's state. The keys of singleton and
+/// history records are rejected.
 ///
 /// # Errors
 /// Returns [`ActorError::BadAddress`] if no actor can have this address.
@@ -61,9 +62,11 @@ pub fn checked_key(tenant: &Tenant, address: &str) -> Result<StateKey, ActorErro
     Ok(StateKey { tenant: tenant.clone(), key: address.into() })
 }
 
-/// Returns what replaces `old`. It keeps the timers and by default the format, and drops the shelf.
+/// Returns the stored state that replaces `old`. It keeps the timers and, by default, the format.
+/// It drops the shelved fields.
 ///
-/// The version is new even if the state is not, so that it confirms no guess of a redacted value.
+/// The version changes even if the state does not. Otherwise it could confirm a guess at a redacted
+/// value.
 ///
 /// # Errors
 /// Returns an [`ActorError`] if the state is too large or has no format.
@@ -73,7 +76,8 @@ pub fn replacement(
     state: &RawValue,
     random: i64,
 ) -> Result<State, ActorError> {
-    // JSON has line breaks only between its values, and the command line prints one actor per line.
+    // Remove line breaks, because the command line prints one actor per line. This is safe, because
+    // JSON has them only between tokens.
     let state: String = state.get().split(['\n', '\r']).map(str::trim_ascii).collect();
     if state.len() > STATE_BYTES_MAX {
         return Err(ActorError::TooLarge(state.len()));

@@ -15,7 +15,8 @@ use crate::store::FoundJob;
 use crate::store::roster::{ActorRow, ListKeys, Position, ReadActors, after};
 use crate::store::turns::StateKey;
 
-/// A page in the making. It first finds keys, then reads their actors, and then their first messages.
+/// Builds one page of actors. It finds keys, then reads their actors, and then reads the actors'
+/// first messages.
 #[derive(Debug)]
 pub struct Listing<'a> {
     query: &'a ActorQuery,

@@ -1,4 +1,4 @@
-//! Which actors to list, and where a list continues.
+//! The filter and the cursor for listing actors.
 
 use std::fmt;
 use std::str::FromStr;
@@ -58,7 +58,8 @@ impl ActorQuery {
             && key.starts_with(&self.key_prefix)
     }
 
-    /// Skips the positions from this one on that cannot match. Returns `None` if that is all of them.
+    /// Returns the first position at or after the given one that can match, or `None` if there is
+    /// none.
     pub(super) fn seek(&self, (tenant, address): Position) -> Option<Position> {
         let (tenant, address) = match self.tenant.as_ref().map(Tenant::as_str) {
             Some(own) if own < tenant.as_str() => return None,
@@ -83,7 +84,8 @@ impl ActorQuery {
     }
 }
 
-/// The place where a list of actors continues. Its text is safe in URLs, and valid on every node.
+/// The position at which a list of actors continues. Its text is safe in URLs, and valid on every
+/// node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorCursor(pub(super) Position);
 

@@ -1,4 +1,4 @@
-//! What operators see of a singleton.
+//! The status of a singleton, for operators.
 
 use serde::Serialize;
 
@@ -12,22 +12,24 @@ use crate::store::LeaseRow;
 pub struct SingletonStatus {
     /// The name of the singleton.
     pub name: String,
-    /// The node that runs it. A node that has crashed is shown until its lease has expired.
+    /// The node that runs the singleton. A crashed node is shown until its lease has expired.
     pub node: Option<NodeId>,
-    /// The time of its latest start, in milliseconds since the Unix epoch. Version 0.1.2 stores none.
+    /// The time of the latest start, in milliseconds since the Unix epoch. Version 0.1.2 does not
+    /// store it.
     pub started_ms: Option<u64>,
-    /// The number of starts after its first, including moves during deployments. A start on a node of
-    /// version 0.1.2 resets it.
+    /// The number of restarts, including moves during deployments. A start on a node of version
+    /// 0.1.2 resets the count.
     pub restarts: u64,
-    /// The revision of the code of its latest start.
+    /// The code revision of the latest start.
     pub revision: u32,
-    /// How many nodes in a row have crashed while they ran it.
+    /// How many nodes in a row have crashed while running the singleton.
     pub crashes: usize,
-    /// If those crashes have halted it, the time of its next start, in milliseconds since the Unix epoch.
+    /// If crashes have halted the singleton, the time of its next start, in milliseconds since the
+    /// Unix epoch.
     pub halted_until_ms: Option<u64>,
-    /// How many times in a row it has panicked or stopped by itself.
+    /// How many times in a row the singleton has panicked or stopped by itself.
     pub failures: u32,
-    /// The reason for the latest of those failures.
+    /// The reason for the latest failure.
     pub error: Option<String>,
 }
 

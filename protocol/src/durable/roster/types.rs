@@ -1,4 +1,5 @@
-//! Finds the types of actors in a store. Once a type has proved large, its other keys are skipped.
+//! Finds the actor types in a store. Once many actors of a type are found, its remaining keys are
+//! skipped.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,8 @@ impl TypeSearch {
         Self { from: query.seek(Position::default()), query, types: BTreeMap::new(), units: 0 }
     }
 
-    /// Returns the next request, unless the search is complete or has done the work of one page.
+    /// Returns the next request, unless the search is complete or has used up the work budget of
+    /// one page.
     pub fn next_keys(&self) -> Option<ListKeys> {
         let from = self.from.clone().filter(|_| self.units < PAGE_UNITS_MAX)?;
         Some(ListKeys { from, max: KEYS_STEP })
@@ -86,7 +88,8 @@ mod tests {
 
     use super::*;
 
-    /// Searches ranges of a tenant, a prefix and a number of keys. Also returns the number of requests.
+    /// Runs a search over generated keys, given as (tenant, prefix, count). Returns the result and
+    /// the number of requests.
     fn search(tenant: Option<&str>, ranges: &[(&str, &str, usize)]) -> (Value, usize) {
         let mut keys = BTreeMap::<Position, bool>::new();
         for &(tenant, prefix, count) in ranges {

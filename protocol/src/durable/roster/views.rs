@@ -1,4 +1,4 @@
-//! What operators see of an actor.
+//! Views of an actor for operators.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -46,7 +46,7 @@ pub struct ActorSummary {
     pub live_timers: Vec<ActorTimer>,
     /// The number of stored messages that have not finished. The count stops at 1,000.
     pub messages: usize,
-    /// The first of those messages. The others wait for it.
+    /// The first unfinished message. The others wait for it.
     pub first_message: Option<FoundJob>,
 }
 
@@ -114,7 +114,7 @@ impl ActorDetails {
 pub struct ActorMailbox {
     /// The actor.
     pub actor: ActorSummary,
-    /// Its first unfinished messages, in the order in which they are handled.
+    /// The actor's first unfinished messages, in the order in which they are handled.
     pub messages: Vec<FoundJob>,
 }
 
@@ -126,7 +126,8 @@ impl ActorMailbox {
     }
 }
 
-/// Returns an actor without its first message, and its record if that can be parsed.
+/// Returns an actor's summary without its first message, and its record if the record can be
+/// parsed.
 pub(super) fn summarize(
     StateKey { tenant, key }: StateKey,
     row: &ActorRow,
@@ -150,7 +151,7 @@ pub(super) fn summarize(
     (summary, record)
 }
 
-/// A timer is live if the record names it and its job is unfinished.
+/// Returns the live timers: those that the record names and whose job is unfinished.
 fn live_timers(record: &Record, jobs: &[TimerRow]) -> Vec<ActorTimer> {
     let jobs: HashMap<_, _> =
         jobs.iter().flat_map(|it| [(it.job, it), (message_of_timer(it.job), it)]).collect();

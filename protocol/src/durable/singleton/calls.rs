@@ -36,7 +36,8 @@ pub enum SingletonError {
          it"
     )]
     Halted(String),
-    /// The singleton is held by this node, which is not a live member or accepts no connection for calls.
+    /// The named node holds the singleton, but is not a live member or accepts no connection for
+    /// calls.
     #[error(
         "the singleton is held by node `{0}`, which is not a live member or accepts no calls; \
          check that node, its version, its steal port and the seeds"
@@ -69,7 +70,7 @@ pub enum SingletonError {
     /// The singleton stopped or panicked before it replied.
     #[error("the singleton stopped or panicked before it replied; it may have handled the message")]
     Interrupted,
-    /// The connection to this node failed.
+    /// The connection to the named node failed.
     #[error(
         "the connection to the singleton's node `{0}` failed; the message may have been handled"
     )]
@@ -93,10 +94,11 @@ impl SingletonError {
 /// The node that runs a singleton, or the reason why none can be called.
 pub type Location = Result<NodeId, SingletonError>;
 
-/// Returns the location that the record of the singleton `name` shows.
+/// Returns the node that runs the singleton `name`, according to its record.
 ///
 /// # Errors
-/// Returns the error for the calls that time out before the record changes.
+/// Fails if no live node runs the singleton. Calls get this error if they time out before the
+/// record changes.
 pub fn locate(name: &str, holder: Holder, is_live: impl FnOnce(&NodeId) -> bool) -> Location {
     match holder.lease {
         // A request would be refused, or be lost when the node exits.
@@ -168,7 +170,8 @@ pub struct Calls<C> {
 }
 
 impl<C> Calls<C> {
-    /// Numbers the calls from `random` on, so that replies to an earlier process match none.
+    /// Creates an empty call table. Call numbers start at a random value, so that replies to an
+    /// earlier process match no call.
     pub fn new(random: u64) -> Self {
         let (calls, deadlines, nodes, searches, effects) = Default::default();
         Self { next: random / 2, calls, deadlines, nodes, searches, effects }

@@ -1,10 +1,10 @@
 //! Decides when one node starts, stops and releases one singleton.
 //!
-//! The candidate reads the record, works out what it should be, and writes that if it differs. It
-//! repeats this after every write, so a conflict or a lost reply needs no rule of its own.
+//! The candidate reads the record, computes the desired record, and writes it if the two differ. It
+//! repeats this after every write, so conflicts and lost replies need no special handling.
 //!
-//! A lease that ends under the actor counts as a crash. If its process turns out to be alive, it was
-//! only paused or cut off, and withdraws the charge itself.
+//! If a lease ends while the actor is running, that counts as a crash. If the process was only
+//! paused or partitioned, it later removes that crash from the record itself.
 
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ pub enum Input {
     Read(Option<Box<Reading>>),
     /// Whether the write is known to be committed.
     Written(bool),
-    /// The actor is gone, with the reason if it has panicked or stopped by itself.
+    /// The actor has ended. The value is the reason, if it panicked or stopped by itself.
     Ended(Option<String>),
     /// The node shuts down.
     Drain,
@@ -77,12 +77,12 @@ pub enum Effect {
 enum Phase {
     Waiting(Instant),
     Reading,
-    /// Holds the effect that follows the commit.
+    /// A write is in flight. The value is the effect to emit once it commits.
     Writing(Option<Effect>),
     Done,
 }
 
-/// One node's part in running one singleton.
+/// The state machine with which one node competes for one singleton.
 #[derive(Debug)]
 pub struct Candidate {
     config: Config,
@@ -93,7 +93,7 @@ pub struct Candidate {
     failure: Option<(u64, String)>,
     /// The token of the free record, and when this node first saw it free.
     free_since: Option<(u64, Instant)>,
-    /// Set by a drain: when to give up the release, once the actor is gone.
+    /// Set during a drain: the deadline for releasing the singleton after its actor has ended.
     release_by: Option<Instant>,
     effects: VecDeque<Effect>,
 }
@@ -158,7 +158,8 @@ impl Candidate {
         *node == first.node && (first.generation..=reading.generation).contains(generation)
     }
 
-    /// Records how the latest run has ended, if it has. No actor runs on this node.
+    /// Records the outcome of the singleton's latest run, if that run has ended. Called only while
+    /// this node runs no actor.
     fn settle(&self, next: &mut Holder, reading: &Reading) {
         next.crashes.retain(|lease| !self.is_own(lease, reading));
         if next.crashes.last() != reading.holder.crashes.last()
@@ -187,7 +188,8 @@ impl Candidate {
         next.release();
     }
 
-    /// Returns when this node may start the actor, unless more than a backoff prevents it.
+    /// Returns when this node may start the actor, or `None` if something other than a backoff
+    /// prevents the start.
     fn start_time(&mut self, now: Instant, holder: &Holder, unix_ms: u64) -> Option<Instant> {
         if holder.lease.is_some() || self.is_draining() {
             return None;

@@ -26,26 +26,27 @@ pub struct Holder {
     pub started_ms: Option<u64>,
     /// The number of starts after the first, for any reason.
     pub restarts: u64,
-    /// The revision of the code of the latest start.
+    /// The code revision of the latest start.
     pub revision: u32,
-    /// Whether the node drains. A kill then does not count as a crash.
+    /// Whether the holding node is draining. A kill then does not count as a crash.
     pub is_stopping: bool,
-    /// The leases that have ended under the actor in a row, oldest first.
+    /// The consecutive leases that ended while the actor was running, oldest first.
     pub crashes: Vec<(NodeId, Generation)>,
     /// The wall-clock time of the next start, if the crash budget is used up.
     pub halted_until_ms: Option<u64>,
     /// How many times in a row the actor has panicked or stopped by itself.
     pub failures: u32,
-    /// The nodes of those failures, with the most recent one last.
+    /// The nodes on which the actor has failed, with the most recent one last.
     pub failed_on: Vec<NodeId>,
-    /// The reason for the latest of those failures.
+    /// The reason for the latest failure.
     pub error: Option<String>,
-    /// The token at which an operator has accepted that no node runs the singleton.
+    /// The value of `token` when an operator acknowledged that no node runs the singleton.
     pub dismissed: u64,
 }
 
 impl Holder {
-    /// The start of every record's key. No address of an actor has a space before its first slash.
+    /// The prefix of every record's key. It cannot collide with an actor's address, which has no
+    /// space before its first slash.
     pub const KEY_PREFIX: &str = "singleton ";
 
     /// Returns the key of the record of the singleton `name`.
@@ -74,12 +75,13 @@ impl Holder {
         self.halted_until_ms.is_some()
     }
 
-    /// Returns whether restarts have not helped so far.
+    /// Returns whether the actor keeps failing despite restarts.
     pub fn is_failing(&self) -> bool {
         self.failures >= FAILURES_NOTABLE
     }
 
-    /// Returns whether no node runs the singleton, although neither a failure nor an operator explains that.
+    /// Returns whether no node runs the singleton, although it is not halted, failing or dismissed
+    /// by an operator.
     pub fn is_absent(&self, leases: &[LeaseRow]) -> bool {
         let mut live = leases.iter().filter(|it| !it.reaped).map(|it| &it.owner);
         let runs = self
@@ -121,8 +123,9 @@ impl Holder {
 
     /// Returns how long `node` waits after it has found the singleton free.
     ///
-    /// From the second failure on, the nodes go in the order of their latest failures. Two polls lie
-    /// between them, because they notice the failure up to one poll apart.
+    /// From the second failure on, nodes are staggered so that the one that failed least recently
+    /// starts first. They are two polls apart, because they notice the failure up to one poll
+    /// apart.
     pub(super) fn backoff(&self, node: &NodeId) -> Duration {
         let Some(repeats) = self.failures.checked_sub(1) else { return Duration::ZERO };
         let place = self.failed_on.iter().position(|it| it == node).filter(|_| repeats > 0);

@@ -5,10 +5,12 @@ use std::time::Duration;
 /// How often a node checks whether a singleton is free. It is also the first backoff after a failure.
 pub const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// How often the holder reads its own record. Only a lost commit can take the record from it.
+/// How often the holder verifies its own record. Only a lost commit can take the singleton from a
+/// live holder.
 pub const VERIFY_EVERY: Duration = Duration::from_secs(5);
 
-/// How often the lease of an idle actor is checked, so that its connections close soon after a loss.
+/// How often an idle actor's lease is checked, so that its connections close soon after the lease
+/// is lost.
 pub const LEASE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The longest backoff between two starts, and so the longest outage after the cause is fixed.
@@ -17,7 +19,8 @@ pub const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The run time after which failures are forgotten. It exceeds the usual timeouts for connecting.
 pub const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// The number of failures in a row from which a singleton needs attention. It has tried other nodes by then.
+/// The number of consecutive failures at which a singleton needs attention. By then it has been
+/// tried on other nodes.
 pub const FAILURES_NOTABLE: u32 = 5;
 
 /// The number of nodes with recent failures that a record lists. Each adds a second to the longest wait.
@@ -33,7 +36,8 @@ pub const CRASHES_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 /// How long the first halt lasts. It is short, because an exit without a shutdown looks like a crash.
 pub const HALT_MIN: Duration = Duration::from_secs(2);
 
-/// How many times a halt is doubled. At 18 hours, a culprit costs about one crash per day.
+/// How many times the length of a halt is doubled. At the maximum of 18 hours, a faulty singleton
+/// causes about one crash per day.
 pub const HALT_STEPS_MAX: usize = 15;
 
 /// How long a draining node tries to release a singleton. The end of its lease also releases it.

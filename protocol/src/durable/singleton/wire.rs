@@ -53,7 +53,7 @@ pub enum Reply {
 pub enum Payload {
     /// Sent to the singleton's node.
     Request(u64, Request),
-    /// Sent back.
+    /// Sent back to the caller's node.
     Reply(u64, Reply),
 }
 

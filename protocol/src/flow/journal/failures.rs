@@ -1,6 +1,6 @@
-//! Records what goes wrong in an attempt, and decides what its failure means for the flow.
+//! Records the failures that a handler observes, and decides how a failed attempt affects the flow.
 //!
-//! Each method that adds a setback returns its number.
+//! Each method that adds an observed failure returns its number.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,20 @@ use crate::flow::setbacks::{Cause, Origin, Setback};
 use crate::job::{AttemptEnd, ClaimedJob, Disposition, Recorded, RetryPolicy, cut};
 use crate::store::mailbox::{Arrival, Source, read_outcome};
 
-/// What has caused a handler's error.
+/// The causes of a handler's error.
 #[derive(Debug, Default)]
 pub struct Blame {
     /// The kind of the error, unless it is a business failure.
     pub fault: Option<Fault>,
-    /// Whether all causes were only replayed from before. The flow should try them again at once,
-    /// without using up an attempt.
+    /// Whether all causes were replayed from earlier attempts. If so, the flow should retry them
+    /// immediately, without using up an attempt.
     pub is_stale: bool,
     signals: Vec<Setback>,
 }
 
 impl Blame {
-    /// Returns the sources of the malformed signals among the causes. A signal that an earlier attempt
-    /// got past is not one of them, because only the code has changed.
+    /// Returns the sources of the malformed signals among the causes. Excludes signals that an
+    /// earlier attempt got past, because in that case only the code has changed.
     pub fn malformed(&self) -> Vec<Source> {
         let source = |it: &Setback| {
             let Cause::Signal(answer) = &it.cause else { return None };
@@ -35,7 +35,8 @@ impl Blame {
 }
 
 impl Journal {
-    /// Notes that the work of a step has failed. The failure replaces its causes inside the step.
+    /// Notes that the work of a step has failed. This failure replaces any nested failures that
+    /// caused it.
     pub fn fail(&mut self, name: &str, mut failure: Failure, origin: Origin) -> usize {
         let is_inside = |it: &Setback| it.within.iter().any(|outer| **outer == *name);
         let is_open = self.is_open();
@@ -45,7 +46,7 @@ impl Journal {
         let is_mistake = causes.iter().any(|it| it.is_mistake);
         for cause in causes {
             match cause.cause {
-                // Only the end of the job gives up a signal.
+                // A malformed signal is discarded only after the job's last attempt.
                 Cause::Signal(_) => _ = self.setbacks.add(cause),
                 _ => self.forget(cause),
             }
@@ -58,12 +59,12 @@ impl Journal {
         self.setbacks.add(setback)
     }
 
-    /// Notes when the work that has just [failed](Self::fail) ended, and how long it ran.
+    /// Records the end time and duration of the work that has just [failed](Self::fail).
     pub fn time_failure(&mut self, ended_ms: u64, ran_ms: u64) {
         self.unsent.time_failure(WorkTime { ended_ms, ran_ms });
     }
 
-    /// Notes that the handler gets an error for a step that it cannot have.
+    /// Notes that the handler gets an error because it misused a step or exceeded a limit.
     pub fn refuse(&mut self, message: &str, within: Vec<Arc<str>>) -> usize {
         self.setbacks.add(Setback { within, ..self.setback("", message, Cause::Mistake) })
     }
@@ -81,11 +82,13 @@ impl Journal {
         self.setbacks.add(setback)
     }
 
-    /// Stops a handler that ends or begins new work before it has reached its last stored step, after it
-    /// has rejected a signal for the first time. Earlier code accepted that signal, and took another path.
+    /// Stops a replay that has diverged because a previously accepted signal no longer decodes. The
+    /// sign of this is that the handler rejects the signal for the first time, and then returns or
+    /// starts new work before reaching its last stored step.
     ///
-    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes. For the same
-    /// reason they repeat failed steps, so a retry overrules the stop of a handler that `begins_work`.
+    /// The rejection alone proves nothing, because flows of release 0.1.2 have no notes. Such flows
+    /// also repeat their failed steps, which looks like new work. If `begins_work` is set, a manual
+    /// retry therefore overrides the stop.
     pub fn check_replay(&mut self, begins_work: bool) {
         if let Some((wait, mut error)) = self.doubt.take().filter(|_| self.frontier.is_some()) {
             if begins_work {
@@ -96,13 +99,14 @@ impl Journal {
         }
     }
 
-    /// Notes that the handler goes on to this work. It may have an effect even if it is never stored.
+    /// Notes that the handler starts this step after its latest observed failures. The work may
+    /// have an effect even if it is never stored.
     pub(super) fn follow_setbacks(&mut self, name: &str, within: &[Arc<str>]) {
         self.unreached.remove(name);
         if self.steps.contains_key(name) {
             return;
         }
-        // A replay may skip the inside of any step that does not also enclose the setback.
+        // A replay may skip the body of any step that does not also enclose the observed failure.
         let is_followed =
             |it: &&Setback| it.cause != Cause::Mistake && it.within.starts_with(within);
         for Setback { step: after, .. } in self.setbacks.latest().filter(is_followed) {
@@ -113,8 +117,8 @@ impl Journal {
         }
     }
 
-    /// Returns the test for setbacks that the handler may not have dealt with. It has dealt with one if an
-    /// earlier attempt got further than this one.
+    /// Returns a predicate for observed failures that may be unhandled. A failure counts as handled
+    /// if an earlier attempt got further than this one.
     fn is_open(&self) -> impl Fn(&Setback) -> bool + use<> {
         let followers = self.history.followers.iter().filter(|it| self.unreached.contains(it.1));
         let passed: Vec<_> = followers.map(|(after, _)| after.clone()).collect();
@@ -122,7 +126,7 @@ impl Journal {
         move |it| !it.is_replayed || (is_at_frontier && !passed.contains(&it.step))
     }
 
-    /// Adds a setback if `answer` has the outcome of a child that did not succeed.
+    /// Adds an observed failure if `answer` has the outcome of a child that did not succeed.
     pub fn review_outcomes(&mut self, name: &str, answer: &str) -> Option<usize> {
         let error = match read_outcome(failed_outcomes(answer).next()?).ok()? {
             Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. } => error,
@@ -131,7 +135,8 @@ impl Journal {
         Some(self.setbacks.add(self.setback(name, &error, Cause::Child)))
     }
 
-    /// Returns the answer that a wait gave up because it did not decode. Corrected code may accept it.
+    /// Returns the answer that a wait discarded because it did not decode. Corrected code may
+    /// accept it.
     pub fn malformed(&self, name: &str) -> Option<Arc<str>> {
         self.history.malformed.get(name).cloned()
     }
@@ -178,7 +183,7 @@ impl Journal {
         }
     }
 
-    /// Returns what would follow from this end of the attempt.
+    /// Returns the job's disposition if the attempt ends with `end`.
     pub fn disposition(
         &self,
         job: &ClaimedJob,
@@ -236,11 +241,11 @@ impl Journal {
         blame
     }
 
-    /// Notes that the job has no further attempt. Returns `true` if it halts instead of dying, because
-    /// it has something to undo and its error is no business failure.
+    /// Notes that the job has no attempts left. Returns `true` if it halts instead of becoming
+    /// dead, which it does if it has work to compensate and its error is not a business failure.
     ///
-    /// After a retry, it waits for a signal in place of each malformed one, and gets a new deadline in
-    /// place of one that it has missed, or may miss while it is halted.
+    /// After a manual retry, the flow waits for a replacement of each malformed signal. It also
+    /// gets a new deadline if it has missed the old one, or could miss it while halted.
     pub fn give_up(&mut self, Blame { fault, signals, .. }: Blame) -> bool {
         signals.into_iter().for_each(|signal| self.forget(signal));
         if let Some(wait) = self.overruled.take() {

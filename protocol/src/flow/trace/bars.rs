@@ -19,9 +19,9 @@ pub struct Trace {
     pub bars: Vec<Bar>,
     /// Where a halted, retrying or dead flow has stopped.
     pub stop: Option<StopPoint>,
-    /// The flow's own compensations that a cancellation would run.
+    /// The number of the flow's own compensations that a cancellation would run.
     pub compensations: usize,
-    /// The unfinished children that a cancellation would cancel.
+    /// The number of unfinished children that a cancellation would cancel.
     pub attached_children: usize,
     /// Whether the mailbox has more entries than the trace covers.
     pub cut_short: bool,
@@ -57,7 +57,7 @@ pub struct ChildPage {
 
 classify! { ChildPage: public(total, next), bars => nested() }
 
-/// What a bar stands for.
+/// The kind of a bar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "described in docs/operating/flows.md")]
@@ -128,15 +128,16 @@ impl BarStatus {
 /// One part of a flow. Its times are milliseconds since the Unix epoch.
 #[derive(Debug, Serialize)]
 pub struct Bar {
-    /// What the bar stands for.
+    /// The kind of the bar.
     pub kind: BarKind,
     /// The name of the step or signal, or the number of an attempt or of a child among its siblings.
     pub name: Arc<str>,
-    /// The outcome. Several children have the first of their statuses.
+    /// The outcome. A bar for several children has the status that sorts first among them.
     pub status: BarStatus,
     /// The events of a wait, the handler of a job, or the node of an attempt.
     pub subject: Option<String>,
-    /// The start. It equals the end if the bar is a moment, or its duration is unknown.
+    /// The start time. It equals the end time if the bar has no duration, or the duration is
+    /// unknown.
     pub start_ms: u64,
     /// The end, unless the bar is in progress.
     pub end_ms: Option<u64>,
@@ -147,7 +148,7 @@ pub struct Bar {
     /// The number of children with each status.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub counts: BTreeMap<BarStatus, usize>,
-    /// What a rewind to this step would do, if the flow allows one.
+    /// The consequences of a rewind to this step, if the flow allows one.
     pub rewind: Option<Rewinding>,
     /// The result of a step or a child, or the payload that a wait has received.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,9 +185,9 @@ impl Bar {
 /// The consequences of a rewind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Rewinding {
-    /// The steps that are discarded.
+    /// The number of steps that are discarded.
     pub steps: usize,
-    /// The unfinished children that are cancelled.
+    /// The number of unfinished children that are cancelled.
     pub children: usize,
 }
 
@@ -195,7 +196,8 @@ pub struct Rewinding {
 pub enum Shown {
     /// The result of a step.
     Result(HandlerName, Arc<str>),
-    /// The answer of a wait for a signal. Redaction rules get the whole answer, as they do among the steps.
+    /// The answer of a wait for a signal. Redaction rules get the whole answer, as they do when
+    /// steps are listed.
     Payload(HandlerName, Arc<str>),
     /// The result of a child, which is also a part of its parent's step.
     Child {

@@ -14,7 +14,7 @@ use crate::store::{FoundJob, StepRecord};
 
 /// The entries of a mailbox by their source, with the outcomes that waits have received.
 ///
-/// Its bars know only what the mailbox does, until [`Family::complete`] adds their jobs.
+/// The bars contain only mailbox data until [`Family::complete`] adds the details of their jobs.
 #[derive(Debug)]
 pub struct Family<'a> {
     parent: &'a HandlerName,
@@ -32,7 +32,7 @@ pub(super) fn arrival(step: &StepRecord) -> Option<Arrival<'_>> {
 }
 
 impl<'a> Family<'a> {
-    /// Groups the mailbox of the flow that has `steps`, and whose handler is `parent`.
+    /// Groups a flow's mailbox entries by source. `parent` is the flow's handler.
     pub fn new(parent: &'a HandlerName, ties: &'a [Tied], steps: &'a [StepRecord]) -> Self {
         let mut entries = BTreeMap::<&Source, Vec<&Tied>>::new();
         for tied in ties {
@@ -91,7 +91,8 @@ impl<'a> Family<'a> {
         bar
     }
 
-    /// Returns a page of the children of `step`, or else of all steps, with problems first.
+    /// Returns a page of the children of `step`, or of all steps if it is `None`. Children with
+    /// problems come first.
     pub fn page(&self, step: Option<&str>, only: Option<BarStatus>, offset: usize) -> ChildPage {
         let mut children: Vec<(usize, &Tied)> = Vec::new();
         for (source, entries) in &self.entries {
@@ -113,7 +114,7 @@ impl<'a> Family<'a> {
         }
     }
 
-    /// Adds to `bars` what the store still has of their jobs.
+    /// Fills in `bars` with the details of those jobs that are still in the store.
     pub fn complete(bars: &mut [Bar], jobs: &[FoundJob]) {
         let jobs: BTreeMap<JobId, &FoundJob> = jobs.iter().map(|job| (job.id, job)).collect();
         for bar in bars {

@@ -1,4 +1,4 @@
-//! Arranges what the store knows of a flow as bars on a time axis, for operators.
+//! Arranges a flow's stored history as bars on a time axis, for operators.
 //!
 //! The dashboard draws a [`Trace`], and `meshwork jobs ID` prints it. Neither interprets stored steps.
 

@@ -16,7 +16,7 @@ use crate::store::mailbox::{Source, Tie};
 use crate::store::trace::{StepTimes, Tied};
 use crate::store::{AttemptError, JobSummary, StepRecord};
 
-/// What the store has recorded of a flow.
+/// The stored data from which a flow's trace is built.
 #[derive(Debug)]
 pub struct Recording<'a> {
     /// The flow's job.
@@ -25,7 +25,7 @@ pub struct Recording<'a> {
     pub run: u32,
     /// The stored steps, with the batches of notes.
     pub steps: &'a [StepRecord],
-    /// Their times.
+    /// The times of the steps, by name.
     pub times: &'a BTreeMap<Arc<str>, StepTimes>,
     /// The mailbox.
     pub ties: &'a [Tied],
@@ -90,7 +90,8 @@ impl Recording<'_> {
         }
     }
 
-    /// Returns the bar of a step, and that of a compensation which it has registered after its work.
+    /// Returns the bar of a step, and a second bar if the step registered a compensation after its
+    /// work.
     fn step(&self, step: &StepRecord, family: &Family<'_>) -> (Bar, Option<Bar>) {
         let times = self.times.get(&step.name).copied().unwrap_or_default();
         let Some(result) = &step.result else { return (self.without_result(step, times), None) };
@@ -176,8 +177,9 @@ impl Recording<'_> {
 
     /// Returns the signals of this run, oldest first.
     ///
-    /// The mailbox also has the signals that earlier runs have received, to recognise their repeats.
-    /// Waits take the oldest signal first, so those of this run are the newest read ones of each name.
+    /// The mailbox also keeps the signals that earlier runs received, to detect duplicates. Waits
+    /// take the oldest signal first, so for each name, this run's signals are the most recent ones
+    /// that were read.
     fn signals(&self) -> Vec<Bar> {
         let began_ms = self.steps.first().map_or(u64::MAX, |step| step.at_ms);
         let mut answers = BTreeMap::<Source, usize>::new();
@@ -219,7 +221,8 @@ impl Recording<'_> {
         }
     }
 
-    /// Returns what a rewind from each stored position would do, unless the store is known to refuse it.
+    /// Returns the consequences of a rewind from each stored position, or `None` if the store would
+    /// refuse it.
     fn rewinds(&self, steps: &[Placed], family: &Family<'_>) -> Vec<Option<Rewinding>> {
         let mut rewinds = vec![None; self.steps.len()];
         if self.is_retry_refused
@@ -246,8 +249,8 @@ impl Recording<'_> {
         rewinds
     }
 
-    /// Returns the culprit. Without one, finds the step that the job's error names, or that has not
-    /// finished, or else the last one.
+    /// Returns the step at which the flow has stopped. In order of preference, this is the recorded
+    /// failed step, the step that the job's error names, an unfinished step, or the last step.
     fn stop(&self, steps: &[Placed]) -> Option<StopPoint> {
         if let Some(culprit) = &self.culprit {
             return Some(StopPoint { step: culprit.step.clone(), is_after: false });
@@ -286,7 +289,7 @@ mod tests {
     use crate::id::JobId;
     use crate::store::mailbox::Arrival;
 
-    /// Returns a flow that has ended at 100 ms, if its state is final.
+    /// Returns a flow's summary. If `state` is final, the flow finished at 100 ms.
     fn summary(state: JobState) -> JobSummary {
         JobSummary {
             id: JobId::from_bytes([1; 16]),

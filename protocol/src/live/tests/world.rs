@@ -36,10 +36,11 @@ struct Subscriber {
     cursor: Cursor<Payload>,
     is_slow: bool,
     resets: usize,
-    /// For each process, the first message that is owed, and the resets before the last delivered one.
+    /// For each publishing process: the next expected message, and the reset count at the last
+    /// delivery.
     owed: BTreeMap<usize, (u64, usize)>,
     last: BTreeMap<usize, u64>,
-    /// The number of the last commit with a state that was delivered.
+    /// The number of the last delivered commit, ignoring deletions.
     commit: usize,
     version: i64,
 }

@@ -11,7 +11,7 @@ use crate::time::Instant;
 const STEP_MS: u64 = 50;
 const LEASE_MS: u64 = 3_000;
 
-/// The next stage of a node's request to the store.
+/// The next phase of a node's request to the store.
 enum Pending {
     Record,
     Lease,
@@ -75,7 +75,7 @@ impl World {
         runners.first().copied()
     }
 
-    /// Runs until an actor runs. Returns its node and the whole seconds that this took.
+    /// Runs until an actor has started. Returns its node and the elapsed time in whole seconds.
     pub(super) fn await_start(&mut self) -> (usize, u64) {
         let began = self.now_ms;
         while self.runner().is_none() {
