@@ -6,13 +6,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::id::JobId;
 
-/// `first`, doubled for each of `failures`, up to `max`.
+/// Returns `first`, doubled once per failure and capped at `max`.
 pub fn backoff(first: Duration, failures: u32, max: Duration) -> Duration {
     first.saturating_mul(1 << failures.min(31)).min(max)
 }
 
-/// `delay`, less up to a quarter of it, as the job and its attempt decide: jobs that failed together are not
-/// tried again together, and a run that is repeated pauses as it did.
+/// Shortens `delay` by up to a quarter, so that jobs which failed together are not retried
+/// together. The jitter depends only on `job` and `attempt`, so it is reproducible.
 pub fn spread(delay: Duration, job: &JobId, attempt: u32) -> Duration {
     let share = (xxh3_64_with_seed(job.as_bytes(), attempt.into()) % 1_024) as u32;
     delay - delay / 4 / 1_024 * share

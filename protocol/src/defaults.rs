@@ -1,4 +1,4 @@
-//! The options that a job takes from its handler if it names none. The store
+//! The options that a job inherits from its handler unless it sets them. The store
 //! [applies them](crate::store::defaults).
 
 use crate::id::QueueName;
@@ -24,9 +24,9 @@ impl Default for HandlerDefaults {
 /// Which options of a new job are placeholders for the [`HandlerDefaults`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Inherits {
-    /// Whether the job names no queue.
+    /// Whether the job inherits its queue.
     pub queue: bool,
-    /// Whether the job names no maximum number of attempts.
+    /// Whether the job inherits its maximum number of attempts.
     pub attempts: bool,
 }
 
@@ -36,8 +36,8 @@ impl Inherits {
         self.queue || self.attempts
     }
 
-    /// Returns the number that a database stores, 1 for the queue plus 2 for the attempts, or `None`
-    /// if the job inherits nothing.
+    /// Returns the stored bit mask (1 for the queue, 2 for the attempts), or `None` if the job
+    /// inherits nothing.
     pub fn number(self) -> Option<u8> {
         self.any().then(|| u8::from(self.queue) + 2 * u8::from(self.attempts))
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// The average that was `known`, after one more sample.
+/// Returns the average `known`, updated with one more sample.
 #[inline]
 pub fn ewma(known: Duration, sample: Duration) -> Duration {
     (known.saturating_mul(7).saturating_add(sample)) / 8

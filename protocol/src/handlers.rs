@@ -15,9 +15,9 @@ use crate::queue::{HandlerQueue, QueueSet, queue_name};
 
 /// A fixed-size digest that identifies a [`HandlerSet`] in a member's record.
 ///
-/// It is 63 bits of the `xxh3_64` hash of the sorted names, each followed by a zero byte, and then
-/// of the queues that the set is restricted to, each between the bytes 1 and 0. The
-/// digest of the empty set is 0. Each node stores its full set in the store when it registers.
+/// The digest is 63 bits of an `xxh3_64` hash. The input is the sorted handler names, each followed
+/// by a zero byte, and then any queue names, each between the bytes 1 and 0. The digest of the
+/// empty set is 0. Each node stores its full set in the store when it registers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -42,16 +42,16 @@ pub struct HandlerSet {
     names: Arc<BTreeSet<HandlerName>>,
     /// Empty if the node serves every queue.
     queues: Arc<QueueSet>,
-    /// Only a node's own set has these. They are not part of the digest.
+    /// Each handler's defaults. Present only in a node's own set, and not part of the digest.
     defaults: Arc<BTreeMap<HandlerName, HandlerDefaults>>,
     digest: HandlersDigest,
 }
 
 impl HandlerSet {
-    /// The set of `names`.
+    /// Creates a set of the handlers in `names`.
     ///
     /// # Errors
-    /// [`TooManyHandlers`].
+    /// Returns [`TooManyHandlers`] if there are more than [`HANDLERS_MAX`].
     pub fn new(names: impl IntoIterator<Item = HandlerName>) -> Result<Self, TooManyHandlers> {
         let names: BTreeSet<HandlerName> = names.into_iter().collect();
         if names.len() > HANDLERS_MAX {
@@ -61,7 +61,7 @@ impl HandlerSet {
         Ok(Self { names: names.into(), queues: Arc::default(), defaults: Arc::default(), digest })
     }
 
-    /// Restricts the set to `queues`, unless there are none.
+    /// Restricts the set to `queues`. An empty `queues` means all queues.
     #[must_use]
     pub fn in_queues(self, queues: QueueSet) -> Self {
         if self.names.is_empty() {
@@ -83,7 +83,7 @@ impl HandlerSet {
         (!self.queues.is_empty()).then(|| names.collect())
     }
 
-    /// Returns `true` if the set is not restricted to other queues.
+    /// Returns `true` if the set serves `queue`. An unrestricted set serves every queue.
     pub fn serves(&self, queue: Option<&QueueName>) -> bool {
         self.queues.is_empty() || self.queues.contains(&queue.cloned())
     }
@@ -114,27 +114,27 @@ impl HandlerSet {
         self.names.iter().map(|name| (name, self.defaults.get(name).cloned().unwrap_or_default()))
     }
 
-    /// The set's digest.
+    /// Returns the set's digest.
     pub fn digest(&self) -> HandlersDigest {
         self.digest
     }
 
-    /// Whether the handler is in it.
+    /// Returns `true` if the set contains `handler`.
     pub fn contains(&self, handler: &HandlerName) -> bool {
         self.names.contains(handler)
     }
 
-    /// The handlers, in the order of their names.
+    /// Iterates over the handler names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &HandlerName> + Clone {
         self.names.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of handlers.
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if the set has no handlers.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
@@ -154,7 +154,7 @@ fn digest_of(names: &BTreeSet<HandlerName>, queues: &QueueSet) -> HandlersDigest
         hash.update(queue_name(queue.as_ref()).as_bytes());
         hash.update(&[0]);
     }
-    // 63 bits, which every database has a number for.
+    // Keep 63 bits, so that the digest fits a database's signed 64-bit integer.
     HandlersDigest((hash.digest() >> 1).max(1))
 }
 

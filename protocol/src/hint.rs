@@ -1,4 +1,4 @@
-//! The hints that processes send to each other as notifications of the database.
+//! The hints that processes exchange through database notifications.
 //!
 //! Every role of the database can read and forge notifications. A hint therefore holds no application
 //! data, and only makes its receiver read the store sooner.
@@ -11,7 +11,8 @@ use crate::limits::FINISHED_IDS_MAX;
 /// A best-effort notification. Each list has at most [`FINISHED_IDS_MAX`] jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// The store has jobs for the receiver, up to this priority, in this many milliseconds.
+    /// The store has jobs for the receiver. Contains their highest priority, and the milliseconds
+    /// until they are due.
     Nudge(i16, u32),
     /// A job that the receiver runs was cancelled.
     Cancelled,

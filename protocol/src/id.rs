@@ -36,8 +36,8 @@ pub(crate) fn check_name(text: &str) -> Result<(), NameError> {
     }
 }
 
-/// Characters of Unicode's format category that render as nothing and could make two names look
-/// alike: zero-width spaces and joiners, direction marks, the byte-order mark.
+/// Returns `true` for invisible Unicode format characters that could make two names look alike,
+/// such as zero-width spaces and joiners, direction marks and the byte-order mark.
 fn is_format(c: char) -> bool {
     matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}'
         | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
@@ -104,7 +104,7 @@ macro_rules! name {
     };
 }
 
-/// Checks a text where it lies, before anything is allocated for it.
+/// Validates a borrowed string before allocating a name for it.
 struct NameVisitor<T>(fn(&str) -> Result<T, NameError>);
 
 impl<T> Visitor<'_> for NameVisitor<T> {
@@ -256,7 +256,7 @@ impl JobId {
     #[allow(clippy::new_without_default, reason = "a default that differs each time surprises")]
     pub fn new() -> Self {
         use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-        /// Milliseconds, then 12 bits of the counter.
+        /// The last timestamp in milliseconds, followed by a 12-bit counter.
         static LAST: AtomicU64 = AtomicU64::new(0);
 
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -358,13 +358,14 @@ impl<'de> Deserialize<'de> for JobId {
 pub struct KeyId(u32);
 
 impl KeyId {
-    /// The id of these derived bytes. Its first is never 0, which in a header stands for no key.
+    /// Creates an id from bytes derived from the key. The first byte is made non-zero, because 0 in
+    /// a header means "no key".
     pub(crate) fn new(mut bytes: [u8; 4]) -> Self {
         bytes[0] = bytes[0].max(1);
         Self(u32::from_be_bytes(bytes))
     }
 
-    /// What a header has of it: its first two digits.
+    /// Returns the id's first byte, which identifies the key in a header.
     pub(crate) fn byte(self) -> u8 {
         self.0.to_be_bytes()[0]
     }

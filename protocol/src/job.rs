@@ -14,7 +14,7 @@ use crate::limits::{ERROR_BYTES_MAX, HALT_DELAY};
 use crate::metadata::Metadata;
 use crate::trace::TraceContext;
 
-/// The reason for the snooze that stands for [`AttemptEnd::Continued`].
+/// The snooze reason that represents [`AttemptEnd::Continued`].
 pub const CONTINUING: &str = "continuing in a new run";
 
 const SCHEDULE_ORIGIN: &str = "(schedule)";
@@ -31,7 +31,7 @@ pub fn timer_origin() -> NodeId {
     NodeId::new(TIMER_ORIGIN).expect("visible text")
 }
 
-/// Returns the origin of the messages of timers that have fired.
+/// Returns the origin of a message produced by a fired timer.
 pub fn fired_origin() -> NodeId {
     NodeId::new("(fired)").expect("visible text")
 }
@@ -186,8 +186,9 @@ impl Terms {
         !at_most_once && unique.is_none() && expires.is_none() && after.is_none()
     }
 
-    /// Whether a batch handler's job may wait for a chunk to fill. A serial key forms its own chunks, and
-    /// a failed chunk may run a job twice.
+    /// Returns `true` if a batch handler's job may wait for a chunk to fill. Jobs with a serial key
+    /// are excluded because they form their own chunks, and at-most-once jobs because a failed
+    /// chunk may run a job twice.
     pub fn may_be_gathered(&self) -> bool {
         !self.at_most_once && self.serial.is_none()
     }
@@ -245,7 +246,7 @@ impl Overrides {
     }
 }
 
-/// Reads a text from where it lies: a length that only announces one allocates nothing.
+/// Deserializes from a borrowed string, so that a false length prefix causes no allocation.
 fn shared_text<'de, D: Deserializer<'de>>(d: D) -> Result<Arc<str>, D::Error> {
     struct Text;
 
@@ -271,38 +272,40 @@ fn optional_text<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Arc<str>>, D:
     Ok(Option::deserialize(d)?.map(|Text(text)| text))
 }
 
-/// A job that some owner may run, by the right of its token.
+/// A claimed job, with the fencing token that entitles its owner to run it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimedJob {
     /// The job.
     pub spec: Arc<JobSpec>,
-    /// The right to it; every write to the job names it.
+    /// The claim's fencing token, which every write to the job must include.
     pub token: FencingToken,
-    /// The attempt that the next run will be: 1 for the first.
+    /// The number of the next attempt, starting at 1.
     pub attempt: u32,
-    /// How long it had been due when the store gave it out, by the store's steady clock. It does not travel:
-    /// zero for what came from another node.
+    /// How long the job had been due when it was claimed, on the store's monotonic clock. Not
+    /// serialized, so it is zero for a job received from another node.
     #[serde(skip)]
     pub due_for: Duration,
-    /// The generation of this node that has started it, where its start is on record already: its handler may
-    /// run under no other. It does not travel, for nobody offers such a job.
+    /// The generation of this node that started the job, if the start is already persisted. The
+    /// handler may run only under that generation. Not serialized, because a started job is never
+    /// offered to a thief.
     #[serde(skip)]
     pub started_in: Option<Generation>,
-    /// Whether its node crashed when it ran last, beside others: it is begun alone, so that the next crash says
-    /// whose doing it is. It does not travel either.
+    /// Whether the job is a crash suspect: it was running alongside other jobs when its node
+    /// crashed. It gets an exclusive run, so that another crash can be attributed to it. Not
+    /// serialized.
     #[serde(skip)]
     pub is_suspect: bool,
     /// Whether an earlier attempt has stored steps. Only then does this attempt read them. The flag is not
     /// serialized, so a node that steals such a job reads the job from the store.
     #[serde(skip)]
     pub has_steps: bool,
-    /// What the claim takes from mesh-wide limits. It is not sent to a thief, which reads such a job
-    /// from the store.
+    /// The claim's permit under mesh-wide limits. Not serialized, so a thief reads a job that has a
+    /// permit from the store.
     #[serde(skip)]
     pub permit: Permit,
 }
 
-/// What a claimed job takes from the [mesh-wide limits](crate::store::mesh_limits) that apply to it.
+/// The kind of permit that a claimed job holds under [mesh-wide limits](crate::store::mesh_limits).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Permit {
     /// No limit applies to the job.
@@ -315,8 +318,8 @@ pub enum Permit {
 }
 
 impl ClaimedJob {
-    /// Returns the first attempt of a job that runs in a turn without a claim of its own. Its token is 0,
-    /// so any later claim has a greater one.
+    /// Returns the first attempt of a job that runs in a turn or serial chunk without a claim of
+    /// its own. Its token is 0, so any later claim has a greater one.
     pub fn unclaimed(spec: Arc<JobSpec>) -> Self {
         Self {
             spec,
@@ -330,7 +333,8 @@ impl ClaimedJob {
         }
     }
 
-    /// What follows from this end of its attempt, by its own policy or else by that of its handler.
+    /// Decides what happens to the job after this attempt. Uses the job's own retry policy if it
+    /// has one, and otherwise `of_handler`.
     pub fn disposition(&self, of_handler: RetryPolicy, end: AttemptEnd) -> Disposition {
         let policy = self.spec.overrides.retry.unwrap_or(of_handler);
         match policy.decide(&self.spec.id, self.attempt, self.spec.max_attempts, end) {
@@ -344,10 +348,11 @@ impl ClaimedJob {
         }
     }
 
-    /// How long it has been due, after `in_deque` in this node's deque.
+    /// Returns how long the job has been due, given that it spent `in_deque` in this node's deque.
     ///
-    /// A victim does not tell how long it has held a job. So for one that was stolen, `now_ms` is the time of day: the
-    /// first attempt of a job that was due at once counts from its acceptance, any other from the steal.
+    /// For a stolen job, pass the wall-clock time as `now_ms`, because a victim does not report how
+    /// long it held the job. The first attempt of an immediately due job then counts from its
+    /// acceptance. Other attempts count from the steal.
     pub fn wait(&self, in_deque: Duration, now_ms: Option<u64>) -> Duration {
         let JobSpec { due, terms, enqueued_ms, .. } = &*self.spec;
         let was_due = *due == Due::AtOnce && terms.serial.is_none() && terms.after.is_none();
@@ -355,20 +360,22 @@ impl ClaimedJob {
         (self.due_for + in_deque).max(Duration::from_millis(now_ms.saturating_sub(*enqueued_ms)))
     }
 
-    /// Names the claim in a message to the store or to a peer.
+    /// Returns the job id and token that identify this claim to the store or a peer.
     pub fn claim(&self) -> Claim {
         Claim { job: self.spec.id, token: self.token }
     }
 
-    /// Whether its claim may start it as well. The executor decides when a suspect or an at-most-once
-    /// job starts, and only a [`Start`](crate::store::Start) checks an expiry. A timer never starts.
+    /// Returns `true` if the job may be claimed and started in one write.
+    ///
+    /// This excludes crash suspects and at-most-once jobs, whose start the executor decides, and
+    /// jobs with an expiry, which only [`Start`](crate::store::Start) checks. Timers never start.
     pub fn may_start_at_once(&self) -> bool {
         let Terms { at_most_once, expires, .. } = &self.spec.terms;
         !self.is_suspect && !at_most_once && expires.is_none() && !self.spec.is_timer()
     }
 
-    /// Whether the job gets a call of its own after a call with other jobs has ended with `shared`.
-    /// Another job may be at fault, so this one must not die of it.
+    /// Returns `true` if the job must be rerun alone after its chunk ended with `shared`. Another
+    /// job in the chunk may be at fault, so that result must not fail this job permanently.
     pub fn needs_own_call(&self, shared: &AttemptEnd) -> bool {
         match shared {
             AttemptEnd::Retry { .. } => self.attempt >= self.spec.max_attempts,
@@ -377,13 +384,13 @@ impl ClaimedJob {
         }
     }
 
-    /// Whether an offer to a thief can hold all of it.
+    /// Returns `true` if the job can be sent in a steal offer without losing unserialized fields.
     pub fn travels(&self) -> bool {
         !self.is_suspect && !self.has_steps && self.permit == Permit::None && self.spec.travels()
     }
 }
 
-/// A claim by name.
+/// Identifies a claim by its job and fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Claim {
     /// The job.
@@ -535,13 +542,16 @@ pub enum AttemptEnd {
     },
     /// The job was cancelled, and the handler was dropped because it did not return by itself.
     Cancelled,
-    /// A flow has met an error that is no business failure, and waits for an operator.
+    /// A flow hit a mistake in its code or input, rather than a business failure, and waits for an
+    /// operator.
     Halted(String),
     /// A flow has begun its next run, which is already committed.
     Continued,
-    /// The attempt ended in this way after a step had renewed the job's attempts, so it counts as the first.
+    /// Wraps the result of an attempt in which a step reset the job's attempt count. The attempt
+    /// counts as the first.
     Renewed(Box<AttemptEnd>),
-    /// The job has succeeded as the leader of a [turn](crate::store::turns), which is already committed.
+    /// The job has succeeded as the leader of a [serial chunk](crate::store::turns), which is
+    /// already committed.
     Led {
         /// The result of the leader.
         result: Arc<str>,
@@ -550,7 +560,7 @@ pub enum AttemptEnd {
     },
 }
 
-/// The next step for a job after an attempt has ended.
+/// The action to take on a job after an attempt has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Disposition {
     /// The job succeeded. The value is its result as JSON text.
@@ -602,7 +612,8 @@ impl Disposition {
         matches!(self, Self::Dead(_) | Self::RetryAfter { .. })
     }
 
-    /// Returns the outcome of a job that has finished after this number of attempts, and the error.
+    /// Returns the job's final outcome, if it has finished, and the attempt's error, if any.
+    /// `attempts` is the number of attempts made.
     pub fn into_outcome(self, attempts: u32) -> (Option<Recorded>, Option<String>) {
         match self {
             Self::Succeeded(result) => (Some(Recorded::Succeeded(result)), None),
@@ -728,7 +739,7 @@ impl RetryPolicy {
     }
 }
 
-/// Cuts an error to its bound, at a character.
+/// Truncates an error message to [`ERROR_BYTES_MAX`] bytes, at a character boundary.
 pub(crate) fn cut(mut error: String) -> String {
     if error.len() > ERROR_BYTES_MAX {
         let mut end = ERROR_BYTES_MAX - '…'.len_utf8();
@@ -771,21 +782,21 @@ pub enum Recorded {
     DependencyFailed,
 }
 
-/// What a store has on record beside a final state, where that alone does not tell the outcome. The
-/// numbers are those of a database, and never change their meaning.
+/// The reason stored with a final job state if the state alone does not determine the outcome. The
+/// discriminants are stored in the database, and never change their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Cause {
-    /// Of a dead job: it was cut off, and did not fail.
+    /// The job is dead because it was aborted, not because its handler failed.
     Interrupted = 1,
-    /// Of a cancelled job: nobody has withdrawn it, it was too late to begin it.
+    /// The job was cancelled because it did not start before its deadline.
     Expired = 2,
-    /// Of a cancelled job: what it depends on has not succeeded.
+    /// The job was cancelled because a prerequisite did not succeed.
     DependencyFailed = 3,
 }
 
 impl Cause {
-    /// By its number; `None` for any other.
+    /// Returns the cause that is stored as `number`, or `None` if there is no such cause.
     pub const fn from_number(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::Interrupted),

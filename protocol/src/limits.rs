@@ -15,11 +15,12 @@ pub const TENANT_WEIGHT_MAX: u32 = 1_000;
 /// not locked out for minutes.
 pub const TENANT_DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// A poll of this length counts as a stall of its thread. Fair turns cannot shield the other tenants from it.
+/// A poll of this length counts as a stall of its thread. Time slicing cannot shield the other
+/// tenants from it.
 pub const STALLING_POLL: Duration = Duration::from_millis(100);
 
 /// The time that a tenant of weight 1 gets per round. A hundred busy tenants are all served within
-/// 10 ms, and the cost of switching stays small compared with the work in a turn.
+/// 10 ms, and the cost of switching stays small compared with the work in a time slice.
 pub const TENANT_QUANTUM: Duration = Duration::from_micros(100);
 
 /// The default maximum number of futures in a fair executor, which is about as many connections as
@@ -37,7 +38,8 @@ pub const LONG_POLL: Duration = Duration::from_millis(50);
 /// The maximum number of handler arbiters on one node. Each is a thread.
 pub const TENANT_ARBITERS_MAX: usize = 1_024;
 
-/// How many recalled attempts a node remembers as counted. Those that move to another node never return.
+/// The maximum number of recalled attempts that a node remembers, so as not to count them twice.
+/// The bound is needed because an attempt that moves to another node never returns.
 pub const RECALLED_MAX: usize = 4_096;
 
 /// The interval between checks for blocked arbiters while any handler is running.
@@ -54,12 +56,13 @@ pub const TENANTS_IDLE_MAX: usize = 4_096;
 /// the job runs, so that one long job does not delay the tenant's next one for long.
 pub const TENANT_ADVANCE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a tenant counts as active on a node after its last job there. Long jobs leave a slot
-/// free for that long, so a longer time would waste more after a tenant has left.
+/// How long a tenant counts as active on a node after its last job there. Other tenants' long jobs
+/// leave a slot free for an active tenant, so a longer time would waste capacity after the tenant
+/// has left.
 pub const TENANT_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
-/// The longest time that a deque holds back its jobs for a claim of other tenants' jobs. The claim
-/// normally ends the hold much sooner, so this matters only if it fails or is never sent.
+/// The longest time that a deque pauses while other tenants' jobs are being claimed. The claim
+/// normally ends the pause much sooner, so this matters only if it fails or is never sent.
 pub const TENANT_HOLD_MAX: Duration = Duration::from_millis(250);
 
 /// The maximum number of tenants whose usage is reported individually, so that the table stays
@@ -141,7 +144,8 @@ pub const PARCEL_BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest backoff, and so the longest time for which a repaired link stays unused.
 pub const PARCEL_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long after its end a backoff is still doubled. It exceeds the time that an attempt takes to fail.
+/// A failure within this time after a backoff has ended doubles that backoff. The value exceeds the
+/// time that a connection attempt takes to fail.
 pub const PARCEL_BACKOFF_MEMORY: Duration = Duration::from_secs(10);
 
 /// The backoff for a peer of an older wire version. It can be long, because an upgrade ends it.
@@ -197,8 +201,8 @@ pub const MEMBER_BYTES_MAX: usize = ACCUSED_BYTES_MAX + TAGS_BYTES_MAX - 1;
 /// Gossip is unaffected, because it carries only a digest.
 pub const HANDLERS_MAX: usize = 4_096;
 
-/// The maximum number of queues that a node is restricted to, or caps. A claim compares a job's
-/// queue with each of them.
+/// The maximum number of queues that a node can be restricted to, or set a cap for. A claim
+/// compares a job's queue with each of them.
 pub const NODE_QUEUES_MAX: usize = 256;
 
 /// The minimum interval between two store queries for unserved handlers. With a million jobs, the
@@ -258,85 +262,94 @@ pub const OFFER_EXPIRY: Duration = Duration::from_secs(5);
 /// have run the jobs much sooner.
 pub const WORK_AHEAD: Duration = Duration::from_millis(20);
 
-/// How much older than it is a job counts in the deque if it holds a permit of a reached mesh-wide
-/// limit. This bounds how long such jobs can overtake another job.
+/// The age that the deque adds to a job which holds a permit of a reached mesh-wide limit. This
+/// bounds how long such jobs can overtake another job.
 pub const PERMIT_HEAD_START: Duration = Duration::from_secs(1);
 
-/// How long a node limits its deque after a claim has brought a job under a mesh-wide limit. It spans
-/// several claims, because another node may have taken the places just before one of them.
+/// How long a node limits its deque after claiming a job under a mesh-wide limit. The time spans
+/// several claims, because any one claim may find that another node has just taken the permits.
 pub const LIMITED_FOR: Duration = Duration::from_secs(3);
 
-/// How long a job may wait in the deque while other jobs wait for its place under a mesh-wide limit.
+/// How long a job may wait in the deque while other jobs wait for its permit.
 pub const SCARCE_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// How long a job may wait in the deque with a place that no other job was waiting for. It is longer,
-/// so that a limit which is not reached leaves the batches of short jobs as they are.
+/// How long a job may wait in the deque with a permit that no other job was waiting for. This is
+/// longer than [`SCARCE_WAIT_MAX`], so that an unreached limit does not disturb the batching of
+/// short jobs.
 pub const SPARE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a per-node limit may keep a job in the deque of a node that has a slot for each of its jobs.
-/// Such a node releases at most one job per slot in this time.
+/// How long a per-node limit may delay a job in the deque while the node has enough slots for all
+/// its jobs. Such a node releases at most one job per slot in this time.
 pub const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The work that a node queues beside unlinked peers, which cannot steal it. Half of it covers a claim
-/// on a distant database, and a wake through the store would not start the jobs much sooner elsewhere.
+/// The amount of work that a node queues if it has unlinked peers, which cannot steal from it. Half
+/// of this time covers a claim on a distant database. Waking a peer through the store would not
+/// start the jobs much sooner.
 pub const UNLINKED_AHEAD: Duration = Duration::from_millis(125);
 
-/// How often such a node checks that its queued jobs move. It exceeds the time between two batches of
-/// starts.
+/// How often a node with unlinked peers checks that its deque is making progress. The interval
+/// exceeds the time between two batches of starts.
 pub const SURPLUS_CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long after nudging an unlinked peer a node looks for the job itself. Not every store delivers
-/// the nudge, and the peer may have left. It exceeds the poll interval behind a connection pooler.
+/// How long a node waits after nudging an unlinked peer before it polls for the job itself. Not
+/// every store delivers the nudge, and the peer may have left. The delay exceeds the poll interval
+/// behind a connection pooler.
 pub const UNLINKED_HEAD_START: Duration = Duration::from_millis(250);
 
-/// How long a node leaves the last attempt of a job that it has failed to its unlinked peers. It covers
-/// two default polls, because one may coincide with this node's claim.
+/// After a job has failed on a node, how long that node leaves the job's last attempt to its
+/// unlinked peers. This covers two default poll intervals, because one poll may coincide with this
+/// node's claim.
 pub const LAST_RETRY_WAIT: Duration = Duration::from_millis(2_500);
 
-/// The number of such jobs that a node remembers. A broken node is quarantined after far fewer failures.
+/// The maximum number of last attempts that a node remembers leaving to its peers. A broken node is
+/// quarantined after far fewer failures.
 pub const LAST_RETRIES_MAX: usize = 64;
 
 /// How long a newly listed node has to join the mesh before it counts as unlinked.
 pub const JOIN_GRACE: Duration = Duration::from_secs(1);
 
-/// The unanswered pings in a row after which a member is silent. If a tenth of all datagrams are lost,
-/// that happens to one probe in 4,000.
+/// The number of consecutive unanswered pings after which a member counts as silent. With 10 %
+/// datagram loss, that happens to one probe in 4,000.
 pub const SILENT_PINGS: u32 = 5;
 
 /// Two failed connections within this time unlink a pair of members. A single one may be a restart.
 pub const CONNECT_FAILURES_WITHIN: Duration = Duration::from_secs(30);
 
-/// The least time between the two. A node that has stalled receives several reports at once.
+/// The minimum time between two connection failures for both to count, because a node that has
+/// stalled receives several reports at once.
 pub const CONNECT_FAILURES_APART: Duration = Duration::from_secs(2);
 
-/// How long such a pair stays unlinked. Each new trial can delay jobs by one connection timeout.
+/// How long two members stay unlinked after their connections have failed. Each new attempt can
+/// delay jobs by one connection timeout.
 pub const NO_STREAMS_KEPT: Duration = Duration::from_secs(120);
 
-/// How long after a claim has left a place to another lane the node claims again. Another node needs
-/// a datagram and a round trip to take the place.
+/// The delay before a node claims again after leaving a permit to another lane. Another node needs
+/// a datagram and a round trip to take the permit.
 pub const RIVAL_CHECK: Duration = Duration::from_millis(20);
 
-/// How long a node that skips a tenant passes a scarce place on before it offers the place to its
-/// peers. An offer that nobody takes leaves the place unused for two [`RIVAL_CHECK`]s, or 4 % of this.
+/// How long a node that skips a tenant may reuse a scarce permit before offering it to its peers.
+/// An offer that no peer takes leaves the permit unused for two [`RIVAL_CHECK`]s, or 4 % of this
+/// time.
 pub const OFFER_EVERY: Duration = Duration::from_secs(1);
 
 /// The number of rival checks for one job after which the other lane counts as having no free slot.
 pub const RIVAL_CHECKS: u32 = 5;
 
-/// How long a node remembers those claims. A node with long jobs may claim only rarely.
+/// How long a node remembers its rival checks. A node with long jobs may claim only rarely.
 pub const RIVAL_MEMORY: Duration = Duration::from_secs(600);
 
-/// The most rivals whose checks a node remembers.
+/// The maximum number of rivals whose checks a node remembers.
 pub const RIVALS_KEPT: usize = 256;
 
-/// How long such a lane is then overtaken. The checks thus cost a limit 5 % of its use.
+/// How long a rival lane is overtaken once it counts as having no free slot. Rival checks therefore
+/// waste 5 % of a limit's capacity.
 pub const RIVAL_OVERTAKEN: Duration = Duration::from_secs(2);
 
 /// The longest that a slot is kept for the next job of a reached mesh-wide limit. This covers a
 /// completion and a claim on a slow store.
 pub const SLOT_KEPT_MAX: Duration = Duration::from_millis(50);
 
-/// A slot is also kept for no longer than the duration of its last job divided by this number, which
+/// Limits how long a slot is kept to the run time of its last job divided by this number. This
 /// bounds the slot time that is lost if no job follows.
 pub const SLOT_KEPT_DIVISOR: u32 = 8;
 
@@ -353,8 +366,8 @@ pub const BATCH_SERVICE_MAX: Duration = Duration::from_millis(400);
 /// runs the job again.
 pub const COMPLETION_HOLD_MAX: Duration = BATCH_SERVICE_MAX;
 
-/// How long before delayed completions must be sent the executor requests more jobs, so that the
-/// starts share the round trip. It covers two messages within the node and a late timer.
+/// The executor requests more jobs this long before its delayed completions are due, so that the
+/// starts share their round trip. The time covers two messages within the node and a late timer.
 pub const REFILL_LEAD: Duration = Duration::from_millis(5);
 
 /// The maximum number of jobs that count as [work in advance](WORK_AHEAD), or are started before a
@@ -468,7 +481,7 @@ pub const WAKE_PAUSE: Duration = Duration::from_millis(50);
 /// 1,000 nudges per second.
 pub const WAKE_PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 
-/// The timeout for each step of a node's shutdown. Handlers and passes have until the caller's
+/// The timeout for each phase of a node's shutdown. Handlers and passes have until the caller's
 /// deadline instead.
 pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);
 
@@ -477,7 +490,8 @@ pub const STOP_STEP_LIMIT: Duration = Duration::from_secs(5);
 /// immediate to a person.
 pub const STARTED_AHEAD_WAIT: Duration = Duration::from_millis(250);
 
-/// The maximum of that time. A limit that is set during it does not apply to the job.
+/// The maximum time that a job which was started early waits for a slot. A limit that is set during
+/// this wait does not apply to the job.
 pub const STARTED_AHEAD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Jobs that run longer than this are never started before a slot is free, however slow a start
@@ -501,16 +515,16 @@ pub const HALT_DELAY: Duration = Duration::from_secs(2_000 * 365 * 86_400);
 /// process do so immediately, so waiting longer would cost more than it reveals.
 pub const SOLITUDE_MAX: Duration = Duration::from_secs(5);
 
-/// The longest total time that a job waits for suspects to run alone, however many there are. A job
-/// that crashes its node repeatedly then costs the jobs beside it one of their five attempts: of 64
-/// jobs that take a second each, 60 have run alone by then.
+/// The longest total time that a job waits for the exclusive runs of crash suspects, however many
+/// there are. This is enough to run 60 of 64 one-second suspects alone, so a job that keeps
+/// crashing its node costs the other jobs one of their five attempts.
 pub const SOLITUDE_TOTAL_MAX: Duration = Duration::from_secs(15);
 
 /// How long a node leaves suspects to another member: long enough for that member to claim them, or to
 /// be declared dead if it is the one that crashed.
 pub const SUSPECTS_DEFERRED: Duration = Duration::from_secs(5);
 
-/// How long a node then accepts suspects itself.
+/// How long a node accepts crash suspects itself once [`SUSPECTS_DEFERRED`] has passed.
 pub const SUSPECTS_ACCEPTED: Duration = Duration::from_secs(5);
 
 /// The head start that a node gives the member to which it has moved a retry. It must cover a claim.
@@ -552,10 +566,10 @@ pub const TRIAL_ASK_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest delay between two requests of a trial.
 pub const TRIAL_ASK_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// How long a peer's report counts. Several datagrams can be lost within this time.
+/// How long a peer's report stays valid. The time allows for several lost datagrams.
 pub const TRIAL_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The age at which a result says nothing more about a node's health.
+/// The age at which an attempt's result no longer counts as evidence of a node's health.
 pub const TRIAL_EVIDENCE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The delay between a failing node's first two probes. It doubles with each probe that fails.
@@ -594,16 +608,19 @@ pub const LOOKUP_TURNS_MAX: usize = 8 * LOOKUP_JOBS_MAX;
 /// How often a process repeats its watches, for the nodes that have started or reconnected meanwhile.
 pub const WATCH_AGAIN: Duration = Duration::from_secs(20);
 
-/// A node keeps a watch for one to two of these terms. It exceeds [`WATCH_AGAIN`].
+/// The length of a watch term. A node keeps a watch for one to two terms, so a term must exceed
+/// [`WATCH_AGAIN`].
 pub const WATCH_TERM: Duration = Duration::from_secs(30);
 
-/// The number of watched jobs that ends a term early, which bounds them to a few megabytes.
+/// The number of watched jobs at which a watch term ends early. This bounds the watches to a few
+/// megabytes.
 pub const WATCHES_MAX: usize = 1 << 14;
 
 /// The maximum number of processes that watch one job in a term. Further ones find it by polling.
 pub const WATCHERS_MAX: usize = 16;
 
-/// How long a watch is put off if the outcome is likely to arrive without it. A short job is done by then.
+/// How long a watch is delayed if the outcome is likely to arrive anyway. A short job has finished
+/// by then.
 pub const WATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// The interval at which the store is polled for awaited jobs for which no hint has arrived.
@@ -730,8 +747,8 @@ pub const LEASES_MAX: usize = MEMBERS_MAX;
 /// the takeover of its jobs.
 pub const LEASE_WATCHERS: usize = 2;
 
-/// The time between the scans of a watcher that is running jobs. A lease's term is counted from the
-/// scan that first shows its last renewal, so this is the most that a takeover adds to the term.
+/// The interval between the lease scans of a watcher that is running jobs. A lease term is counted
+/// from the scan that first shows the last renewal, so a takeover is late by at most this interval.
 pub const BUSY_SCAN_EVERY: Duration = Duration::from_millis(750);
 
 /// The number of lease terms between the scans of the other members. These scans matter only if the
@@ -780,9 +797,9 @@ pub const SETTINGS_FILE_BYTES_MAX: u64 = 1 << 20;
 /// arrived.
 pub const REPLAY_WINDOW: usize = 32;
 
-/// The number of senders, counting each generation separately, that must be seen before the replay
-/// window of a silent sender is forgotten. It equals a full member table. At most twice as many
-/// windows are kept, about 15 MB, and only peers with a key can create one.
+/// A silent sender's replay window is forgotten after this many other senders were seen, counting
+/// each generation separately. The value equals a full member table. At most twice as many windows
+/// are kept, about 15 MB, and only peers with a key can create one.
 pub const REPLAY_SENDERS_MAX: usize = MEMBERS_MAX;
 
 /// The maximum payload of a handshake frame, in bytes.
@@ -796,7 +813,7 @@ const _: () = assert!(
 /// The timeout for the whole handshake of a stream, however slowly its bytes arrive.
 pub const HANDSHAKE_TIMEOUT: Duration = RESPONSE_TIMEOUT;
 
-/// The maximum number of connections per port in each of the two handshake stages. A peer without a
+/// The maximum number of connections per port in each of the two handshake phases. A peer without a
 /// key can therefore tie up four times this many file descriptors across both ports, which is half
 /// of the default process limit of 1,024.
 pub const HANDSHAKES_MAX: usize = 128;
@@ -804,7 +821,7 @@ pub const HANDSHAKES_MAX: usize = 128;
 /// The number of nodes that one machine can host before the per-address limits affect them.
 pub const MACHINE_NODES_MAX: u32 = 64;
 
-/// The maximum number of connections from one address in each handshake stage. It lets all nodes of
+/// The maximum number of connections from one address in each handshake phase. It lets all nodes of
 /// a machine join at once.
 pub const HANDSHAKES_OF_SOURCE_MAX: usize = MACHINE_NODES_MAX as usize;
 
@@ -926,7 +943,7 @@ pub const PASS_SINK_BATCH: usize = 64;
 
 /// The maximum number of pass events queued for one subscriber, which misses any further events. It
 /// is enough for all workers of a default directory to join and leave at once, and small enough to
-/// process in one turn.
+/// process in one time slice.
 pub const PASS_EVENTS_WAITING: usize = 256;
 
 /// The default maximum number of attempts of a pass, which allows two retries after a worker's
@@ -938,16 +955,18 @@ pub const PASS_ATTEMPTS: u8 = 3;
 /// takes less time than this.
 pub const PASS_NO_WORKER_AFTER: Duration = Duration::from_secs(5);
 
-/// How many times longer a pass that must run alone waits for a worker. Such a pass usually follows
-/// a crash, and a supervisor may back off before it restarts the worker.
+/// The factor by which the wait for a worker is extended for a pass that needs an exclusive run.
+/// Such a pass usually follows a crash, and a supervisor may back off before it restarts the
+/// worker.
 pub const PASS_RESTART_FACTOR: u32 = 12;
 
-/// How long a process first holds back other passes for one that must run alone. A running closure
-/// that depends on a held pass stalls for this time. A shorter hold isolates fewer retries.
+/// How long a process initially delays other passes for an exclusive run. A running closure that
+/// depends on a delayed pass stalls for this time, but with a shorter time fewer retries would run
+/// alone.
 pub const PASS_HOLD: Duration = Duration::from_secs(5);
 
-/// How many starts beyond its limit a pass gets if its process keeps dying while it runs other
-/// passes too. This bounds the crashes caused by a culprit that is never alone.
+/// The extra starts that a pass gets beyond its limit if its process keeps dying while other passes
+/// run too. This bounds the crashes caused by a faulty pass that never runs alone.
 pub const PASS_EXTRA_STARTS: u8 = 3;
 
 /// The default time that a dead client's replies wait for a new client with the same name. The new

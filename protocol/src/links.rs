@@ -18,7 +18,7 @@ use crate::id::{Generation, NodeId, Owner};
 pub enum Cause {
     /// Gossip has never met the node, or has declared it dead.
     NoMember,
-    /// It is a member, but does not answer this node's pings.
+    /// The node is a member, but does not answer this node's pings.
     NoDatagrams,
     /// Datagrams pass, but connections fail.
     NoStreams,
@@ -37,11 +37,11 @@ impl fmt::Display for Cause {
 /// A live node that is not linked to this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unlinked {
-    /// The generation of its lease.
+    /// The generation of the node's lease.
     pub generation: Generation,
-    /// The digest of its handlers and queues.
+    /// The digest of the node's handlers and queues.
     pub handlers: HandlersDigest,
-    /// What is missing.
+    /// Why the node is unlinked.
     pub cause: Cause,
 }
 
@@ -77,21 +77,21 @@ impl FromIterator<(NodeId, Unlinked)> for Links {
     }
 }
 
-/// What a node reports to a peer about the link between the two.
+/// A node's report to a peer about the link between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkReport {
     /// The sender's datagrams do not reach the receiver, which may not have seen its lease yet.
     Unreachable,
     /// The sender has failed to connect to the receiver.
     ConnectFailed,
-    /// The sender has received enough of those reports to count the receiver as unlinked.
+    /// The sender has received enough `ConnectFailed` reports to count the receiver as unlinked.
     NoStreams,
 }
 
-/// An observation about links, other than leases and membership.
+/// Evidence about links that comes from neither leases nor membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Observation {
-    /// These are now the members that leave this node's pings unanswered.
+    /// The current set of members that do not answer this node's pings.
     Silent(BTreeSet<Owner>),
     /// A connection to this member has failed.
     ConnectFailed(NodeId),

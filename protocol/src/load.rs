@@ -51,16 +51,16 @@ impl Load {
     }
 }
 
-/// A node's load as it is told to others.
+/// A node's load, as gossiped to its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadReport {
     /// The node that has this load.
     pub node: NodeId,
-    /// The generation of it that the load is of.
+    /// The node's generation when it measured the load.
     pub generation: Generation,
-    /// What it said.
+    /// The reported load.
     pub load: Load,
-    /// How old it was when this report was sent, in milliseconds.
+    /// The age of the measurement when this report was sent, in milliseconds.
     pub age_ms: u32,
 }
 
@@ -78,7 +78,7 @@ struct Row {
 }
 
 impl LoadTable {
-    /// Takes in a report; returns whether it was news.
+    /// Stores a report if it is newer than the known one. Returns `true` if it was stored.
     pub fn observe(&mut self, now: Instant, report: &LoadReport) -> bool {
         let measured = now - Duration::from_millis(u64::from(report.age_ms));
         let newest = (report.generation, report.load.version);
@@ -98,22 +98,22 @@ impl LoadTable {
         self.rows.remove(node);
     }
 
-    /// Whether no load is known.
+    /// Returns `true` if no load is known.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The newest load of `node`, and how old it is.
+    /// Returns the newest load of `node`, and its age.
     pub fn load_of(&self, now: Instant, node: &NodeId) -> Option<(Load, Duration)> {
         self.rows.get(node).map(|r| (r.load, now.saturating_since(r.measured)))
     }
 
-    /// The newest report of each node.
+    /// Returns the newest report of each node.
     pub fn reports(&self, now: Instant) -> Vec<LoadReport> {
         self.rows.keys().filter_map(|node| self.report_of(now, node)).collect()
     }
 
-    /// The report to pass on about `node`.
+    /// Returns the report to gossip about `node`.
     pub fn report_of(&self, now: Instant, node: &NodeId) -> Option<LoadReport> {
         self.rows.get(node).map(|r| LoadReport {
             node: node.clone(),

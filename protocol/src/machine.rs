@@ -2,37 +2,38 @@
 
 use crate::time::Instant;
 
-/// A set of rules with a state: inputs change it and queue effects; nothing else happens.
+/// A deterministic state machine. Inputs change its state and queue effects, and it performs no
+/// I/O.
 ///
-/// Its driver calls [`handle`](Self::handle) for what arrived, or
-/// [`handle_timeout`](Self::handle_timeout) when a deadline has passed; then
-/// [`poll_effect`](Self::poll_effect) until it returns `None`; then
-/// [`poll_timeout`](Self::poll_timeout), for the latest time of the next call. The same inputs at the
-/// same times give the same effects.
+/// The driver calls [`handle`](Self::handle) for each input, or
+/// [`handle_timeout`](Self::handle_timeout) when a deadline has passed. It then calls
+/// [`poll_effect`](Self::poll_effect) until that returns `None`, and
+/// [`poll_timeout`](Self::poll_timeout) for the next deadline. The same inputs at the same times
+/// give the same effects.
 pub trait Machine {
-    /// What it is told.
+    /// The events that the machine receives.
     type Input;
-    /// What it asks of its surroundings.
+    /// The actions that the machine requests from its driver.
     type Effect;
 
-    /// Takes in what happened at `now`.
+    /// Processes an input that arrived at `now`.
     fn handle(&mut self, now: Instant, input: Self::Input);
 
-    /// Does what is due at `now`. Calling it early, or when nothing is due, changes nothing.
+    /// Processes the deadlines that have passed at `now`. Has no effect if none has.
     fn handle_timeout(&mut self, now: Instant);
 
-    /// Takes the oldest effect that was not handed out yet.
+    /// Takes the oldest queued effect.
     fn poll_effect(&mut self) -> Option<Self::Effect>;
 
-    /// When [`handle_timeout`](Self::handle_timeout) must be called at the latest; `None` when
-    /// nothing is due before the next input. It is asked again after every call.
+    /// Returns the deadline for the next call to [`handle_timeout`](Self::handle_timeout), or
+    /// `None` if nothing is scheduled. The driver checks it again after every input and timeout.
     fn poll_timeout(&self) -> Option<Instant>;
 }
 
-/// Takes the messages for another machine, unless there are none.
+/// Takes the queued messages for another machine, or returns `None` if there are none.
 ///
-/// They leave as one effect after all others, so the actors and the simulator cannot batch or order
-/// them differently.
+/// The messages are emitted as one effect after all other effects, so that the actors and the
+/// simulator batch and order them in the same way.
 pub(crate) fn take_batch<T>(messages: &mut Vec<T>) -> Option<Vec<T>> {
     Some(std::mem::take(messages)).filter(|batch| !batch.is_empty())
 }

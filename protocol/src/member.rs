@@ -99,7 +99,8 @@ impl Member {
         Some(after)
     }
 
-    /// The record as a datagram has it: the tags of who is not alive would take the place of other news, and are known.
+    /// Returns the record as it is sent in a datagram. The tags of a member that is not alive are
+    /// omitted, because peers already know them and they would displace other updates.
     pub(crate) fn as_told(&self) -> Cow<'_, Self> {
         if self.state == MemberState::Alive || self.tags.is_empty() {
             return Cow::Borrowed(self);
@@ -129,7 +130,7 @@ impl Accusers {
         }
     }
 
-    /// Whether one of the others could be added.
+    /// Returns `true` if `others` has an accuser that this set lacks and has room for.
     pub(crate) fn lacks(&self, others: &Self) -> bool {
         self.0.len() < ACCUSERS_MAX && others.0.iter().any(|other| !self.0.contains(other))
     }

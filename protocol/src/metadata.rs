@@ -44,7 +44,7 @@ impl Metadata {
         self.0.iter().map(|(key, value)| (&**key, &**value))
     }
 
-    /// Collects entries, of which a later one replaces an earlier one with the same key.
+    /// Creates metadata from `entries`. If a key is repeated, its last value wins.
     ///
     /// # Errors
     /// Returns an error if a key or value is invalid, or if they are too large.
@@ -55,13 +55,13 @@ impl Metadata {
         entries.collect::<BTreeMap<_, _>>().try_into()
     }
 
-    /// Returns the JSON object that stores keep.
+    /// Serializes the metadata as the JSON object that is stored.
     #[doc(hidden)]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("all keys are strings")
     }
 
-    /// Reads what a store has kept.
+    /// Parses a stored JSON object, or returns `None` if it is invalid.
     #[doc(hidden)]
     pub fn from_json(json: &str) -> Option<Self> {
         serde_json::from_str(json).ok()

@@ -17,7 +17,7 @@ pub enum Obstacle {
     Draining,
     /// The node does not serve the job's queue.
     OtherQueue,
-    /// Such jobs fail on this node and succeed on its peers.
+    /// Jobs of this kind fail on this node but succeed on its peers.
     Quarantine,
     /// The node is running a crash suspect alone.
     Isolation,
@@ -33,7 +33,7 @@ pub enum Obstacle {
     QueueCap,
     /// The next slot is kept for another tenant.
     OtherTenants,
-    /// The node has failed such a job, whose last attempt an unlinked peer should run.
+    /// A job of this kind has failed on this node, so an unlinked peer should run its last attempt.
     LastRetry,
 }
 
@@ -86,7 +86,8 @@ pub enum Excluded {
 }
 
 impl Excluded {
-    /// Returns `true` if it includes a job with these names that is not a crash suspect.
+    /// Returns `true` if the exclusion covers a job with this tenant, handler and queue. The job is
+    /// assumed not to be a crash suspect.
     pub fn includes(
         &self,
         tenant: &Tenant,
@@ -103,5 +104,5 @@ impl Excluded {
     }
 }
 
-/// Some jobs that a node does not claim for now, and why.
+/// A set of jobs that a node currently does not claim, and the reason.
 pub type Exclusion = (Excluded, Obstacle);

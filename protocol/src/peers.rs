@@ -94,7 +94,7 @@ impl Peers {
         Some(&self.others[at].1)
     }
 
-    /// Returns the members to which this node could leave all of its jobs of the handler.
+    /// Returns the members that could run all of this node's jobs of `handler`.
     fn running(&self, handler: &HandlerName) -> impl Iterator<Item = &NodeId> {
         let runs = |set: &HandlerSet| set.contains(handler) && set.serves_queues_of(&self.here);
         self.others.iter().filter(move |(_, set)| runs(set)).map(|(node, _)| node)

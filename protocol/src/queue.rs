@@ -1,14 +1,14 @@
-//! The types that name queues, and a handler's share of a queue.
+//! Types that identify queues, and pairs of a handler and a queue.
 
 use std::collections::BTreeSet;
 
 use crate::id::{HandlerName, QueueName};
 use crate::job::JobSpec;
 
-/// Some queues, each as [`Terms::queue`](crate::job::Terms::queue) has it.
+/// A set of queues. As in [`Terms::queue`](crate::job::Terms::queue), `None` is the default queue.
 pub type QueueSet = BTreeSet<Option<QueueName>>;
 
-/// Returns a queue as [`Terms::queue`](crate::job::Terms::queue) has it: `None` for the default queue.
+/// Maps the default queue to `None`, as [`Terms::queue`](crate::job::Terms::queue) requires.
 pub fn unless_default(queue: QueueName) -> Option<QueueName> {
     (queue.as_str() != QueueName::DEFAULT).then_some(queue)
 }
@@ -18,17 +18,18 @@ pub fn queue_name(queue: Option<&QueueName>) -> &str {
     queue.map_or(QueueName::DEFAULT, QueueName::as_str)
 }
 
-/// The jobs of a handler in one queue: what a claim takes or leaves out as a whole, whatever waits there.
+/// Identifies the jobs of one handler in one queue. A claim includes or skips this group as a
+/// whole, however many jobs it has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HandlerQueue {
     /// The handler.
     pub handler: HandlerName,
-    /// The queue, as [`Terms::queue`](crate::job::Terms::queue) has it.
+    /// The queue, or `None` for the default queue.
     pub queue: Option<QueueName>,
 }
 
 impl HandlerQueue {
-    /// Where a job waits.
+    /// Returns the handler and queue of `job`.
     pub fn of(job: &JobSpec) -> Self {
         Self { handler: job.handler.clone(), queue: job.terms.queue.clone() }
     }

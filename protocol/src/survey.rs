@@ -57,10 +57,10 @@ impl Tally {
     }
 }
 
-/// A datagram's content about failure rates.
+/// A request or report about failure rates, sent in a datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Survey {
-    /// Asks how the receiver's recent attempts went.
+    /// Requests the receiver's counts of recent successes and failures.
     Request {
         /// The jobs to count.
         scope: JobScope,

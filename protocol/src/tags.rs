@@ -79,7 +79,7 @@ impl Tags {
         }
     }
 
-    /// The bytes that they take as they are sent.
+    /// Returns the encoded size of the tags, in bytes.
     fn sent_len(&self) -> usize {
         let text = |text: &str| text.len() + if text.len() > 250 { 3 } else { 1 };
         1 + self.iter().map(|(key, value)| text(key) + text(value)).sum::<usize>()
@@ -138,7 +138,7 @@ impl<'de> Deserialize<'de> for Tags {
                 let mut tags = BTreeMap::new();
                 while let Some((Text(key), Text(value))) = map.next_entry()? {
                     tags.insert(key, value);
-                    // Each has two bytes at least.
+                    // Each tag takes at least two bytes.
                     if tags.len() > TAGS_BYTES_MAX / 2 {
                         return Err(A::Error::invalid_length(tags.len(), &self));
                     }
@@ -151,7 +151,8 @@ impl<'de> Deserialize<'de> for Tags {
     }
 }
 
-/// A text, read from where it lies: a length that only announces one allocates nothing.
+/// A string that is deserialized from borrowed input, so that a false length prefix causes no
+/// allocation.
 struct Text(Box<str>);
 
 impl<'de> Deserialize<'de> for Text {
@@ -182,7 +183,8 @@ mod tests {
     #[test]
     fn tags_have_512_bytes_and_not_one_more() {
         let of = |bytes: usize| Tags::new([("k", "v".repeat(bytes))]);
-        // The number of tags, a length and a key, three bytes for a long length.
+        // Six bytes of overhead: the tag count, the key's length, the key, and three for the
+        // value's length.
         let fits = of(TAGS_BYTES_MAX - 6).unwrap();
         assert_eq!(codec::encoded_len(&fits), TAGS_BYTES_MAX);
         assert_eq!(of(TAGS_BYTES_MAX - 5), Err(TagsError::TooLong(TAGS_BYTES_MAX + 1)));

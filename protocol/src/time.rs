@@ -3,9 +3,9 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A point in time: microseconds since an origin that one process, or one simulation, agrees on.
+/// A point in time, in microseconds since an origin that is fixed for one process or simulation.
 ///
-/// Never sent to another node: clocks of two nodes are not compared.
+/// Instants are never sent to another node, because the clocks of two nodes are not comparable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
@@ -15,23 +15,23 @@ impl Instant {
     /// Later than any deadline: "never".
     pub const FAR_FUTURE: Self = Self(u64::MAX);
 
-    /// The instant `us` microseconds after the origin.
+    /// Returns the instant `us` microseconds after the origin.
     pub const fn from_micros(us: u64) -> Self {
         Self(us)
     }
 
-    /// Microseconds since the origin.
+    /// Returns the microseconds since the origin.
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
-    /// The time from `earlier` to `self`; zero if `earlier` is later.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is later.
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// Whole microseconds of `d`, saturating.
+/// Converts `d` to whole microseconds, saturating at `u64::MAX`.
 pub fn micros(d: Duration) -> u64 {
     u64::try_from(d.as_micros()).unwrap_or(u64::MAX)
 }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use crate::limits::TRACE_STATE_BYTES_MAX;
 
-/// Bytes of a `traceparent` of version 00, and of that part of later ones which it can read.
+/// The length of a version 00 `traceparent`, in bytes. Only this prefix is read from later
+/// versions.
 const PARENT_BYTES: usize = 55;
 
-/// Members of a `tracestate` that the standard allows.
+/// The maximum number of `tracestate` entries that the standard allows.
 const MEMBERS_MAX: usize = 32;
 
 /// A W3C trace context, which identifies a distributed trace and the parent span within it.
@@ -27,7 +28,7 @@ const MEMBERS_MAX: usize = 32;
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The `traceparent`; where there is a `tracestate`, a space and that.
+    /// The `traceparent`, followed by a space and the `tracestate` if there is one.
     text: Arc<str>,
 }
 
@@ -89,7 +90,7 @@ impl fmt::Debug for TraceContext {
     }
 }
 
-/// A valid `traceparent`, as version 00 has it.
+/// Validates a `traceparent`, and returns it in version 00 format.
 fn parent(text: &str) -> Option<String> {
     let (known, rest) = trimmed(text).split_at_checked(PARENT_BYTES)?;
     let fields: Vec<&str> = known.split('-').collect();
@@ -104,7 +105,7 @@ fn parent(text: &str) -> Option<String> {
     match version {
         "00" => rest.is_empty().then(|| known.to_owned()),
         "ff" => None,
-        // Of a later version only the flag is known that says whether the trace is sampled.
+        // For a later version, keep only the "sampled" flag, because the other flags are unknown.
         _ if rest.is_empty() || rest.starts_with('-') => {
             let sampled = u8::from_str_radix(flags, 16).ok()? & 1;
             Some(format!("00-{trace}-{span}-{sampled:02x}"))
@@ -113,7 +114,8 @@ fn parent(text: &str) -> Option<String> {
     }
 }
 
-/// The members of a valid `tracestate`, as many as there is room for; `None` if there are none.
+/// Validates a `tracestate`, and shortens it to the size limit. Returns `None` if it is invalid or
+/// empty.
 fn state(text: &str) -> Option<String> {
     let members = text.split(',').map(trimmed).filter(|member| !member.is_empty());
     let mut members: Vec<&str> = members.collect();
@@ -122,7 +124,7 @@ fn state(text: &str) -> Option<String> {
     }
     let is_long = |members: &[&str]| members.join(",").len() > TRACE_STATE_BYTES_MAX;
     if is_long(&members) {
-        // As the standard says: the long ones go first, then the last ones.
+        // As the standard specifies, drop long entries first, and then trailing ones.
         members.retain(|member| member.len() <= 128);
         while is_long(&members) {
             members.pop();
@@ -142,7 +144,7 @@ fn is_member(member: &str) -> bool {
     is_key && is_value
 }
 
-/// Without the white space that a header may have around a value.
+/// Trims the optional whitespace around a header value.
 fn trimmed(text: &str) -> &str {
     text.trim_matches([' ', '\t'])
 }

@@ -16,14 +16,16 @@ impl Clock {
         Instant::from_micros(clock::now_us())
     }
 
-    /// The same to a few milliseconds, in a third of the time; it stands still while the machine is
-    /// suspended. Not to be compared with [`now`](Self::now).
+    /// Returns the monotonic time, accurate to a few milliseconds, at a third of the cost of
+    /// [`now`](Self::now). This clock stops while the machine is suspended, so the two readings
+    /// must not be compared.
     pub fn coarse(self) -> Instant {
         Instant::from_micros(clock::coarse_us())
     }
 }
 
-/// Milliseconds since the Unix epoch, for what people read and for what is due at a time of day.
+/// Returns the milliseconds since the Unix epoch, for displayed timestamps and wall-clock
+/// deadlines.
 pub fn unix_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))

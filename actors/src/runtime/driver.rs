@@ -12,7 +12,7 @@ use meshwork_protocol::time::Instant;
 
 use super::clock::Clock;
 
-/// A machine, the clock it is told, and the timer that it set.
+/// A state machine with its clock and its timer.
 #[derive(Debug)]
 pub struct Driver<M> {
     machine: M,
@@ -21,48 +21,48 @@ pub struct Driver<M> {
 }
 
 impl<M: Machine> Driver<M> {
-    /// A driver of `machine`, without a timer yet: the actor calls [`Carrier::dispatch`] when it
-    /// starts.
+    /// Creates a driver for `machine`. No timer is set until the actor calls [`Carrier::dispatch`],
+    /// which it must do when it starts.
     pub fn new(machine: M) -> Self {
         Self { machine, clock: Clock, armed: None }
     }
 
-    /// The machine, to be asked.
+    /// Returns the state machine.
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// The machine, for a call that answers at once. [`Carrier::dispatch`] is due after it.
+    /// Returns the state machine for a direct method call. Call [`Carrier::dispatch`] afterwards.
     pub fn machine_mut(&mut self) -> &mut M {
         &mut self.machine
     }
 
-    /// The time that the machine is told now.
+    /// Returns the current time on the state machine's clock.
     pub fn now(&self) -> Instant {
         self.clock.now()
     }
 }
 
-/// An actor that carries a machine.
+/// An actor that drives a state machine.
 pub trait Carrier: Actor<Context = FairContext<Self>> {
-    /// What it carries.
+    /// The type of the state machine.
     type Machine: Machine;
 
-    /// Where it holds it.
+    /// Returns the driver that owns the state machine.
     fn driver(&mut self) -> &mut Driver<Self::Machine>;
 
-    /// Does what the machine asks, by messages.
+    /// Translates one effect into messages.
     fn carry(&mut self, effect: <Self::Machine as Machine>::Effect, ctx: &mut FairContext<Self>);
 
-    /// Called before each input and each deadline: for what the machine reads and nobody sends, such
-    /// as a load.
+    /// Runs before each input and each timeout, to update values that do not arrive as messages,
+    /// such as the load.
     fn refresh(&mut self) {}
 
-    /// Called when the effects of an input are carried: for what others read and nobody is sent, such
+    /// Runs after the effects are dispatched, to publish values that are not sent as messages, such
     /// as counters.
     fn publish(&mut self, _: &mut FairContext<Self>) {}
 
-    /// Gives the machine an input, and carries what it asks for.
+    /// Passes an input to the state machine, and dispatches the resulting effects.
     fn input(&mut self, input: <Self::Machine as Machine>::Input, ctx: &mut FairContext<Self>) {
         self.refresh();
         let driver = self.driver();
@@ -71,7 +71,7 @@ pub trait Carrier: Actor<Context = FairContext<Self>> {
         self.dispatch(ctx);
     }
 
-    /// Gives the machine several inputs, and carries what it asks for then.
+    /// Passes several inputs to the state machine, and then dispatches the resulting effects.
     fn inputs(
         &mut self,
         inputs: impl IntoIterator<Item = <Self::Machine as Machine>::Input>,
@@ -86,7 +86,7 @@ pub trait Carrier: Actor<Context = FairContext<Self>> {
         self.dispatch(ctx);
     }
 
-    /// Carries the effects that are queued, and sets the timer.
+    /// Dispatches the queued effects, and sets the timer.
     fn dispatch(&mut self, ctx: &mut FairContext<Self>) {
         while let Some(effect) = self.driver().machine.poll_effect() {
             self.carry(effect, ctx);
@@ -95,8 +95,8 @@ pub trait Carrier: Actor<Context = FairContext<Self>> {
         self.arm(ctx);
     }
 
-    /// Sets the timer to the machine's deadline. One that goes off early is harmless, for the machine
-    /// looks at the time itself: so a later deadline leaves the timer as it is.
+    /// Sets the timer to the state machine's deadline, unless an earlier timer is already set.
+    /// Firing early is harmless, because the state machine checks the time itself.
     fn arm(&mut self, ctx: &mut FairContext<Self>) {
         let driver = self.driver();
         let Some(at) = driver.machine.poll_timeout() else { return };
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use crate::runtime::fair::StartFair;
 
-    /// Rings at the times that it is told, once each.
+    /// A state machine that emits one effect at each requested time.
     #[derive(Default)]
     struct Bells {
         at: Vec<Instant>,

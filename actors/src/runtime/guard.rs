@@ -10,16 +10,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Calls `run`.
+/// Calls `run`, and catches any panic.
 ///
 /// # Errors
-/// The text of its panic, or that it had none.
+/// Returns the panic message, or a placeholder if the panic has no message.
 #[inline]
 pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(panic_text)
 }
 
-/// Drops `value`, and logs the panic if that makes one.
+/// Drops `value`. If its destructor panics, catches and logs the panic.
 pub fn drop_guarded<T>(value: T) {
     if let Err(reason) = guarded(|| drop(value)) {
         tracing::error!(
@@ -30,7 +30,7 @@ pub fn drop_guarded<T>(value: T) {
     }
 }
 
-/// The text of a panic, which is dropped.
+/// Returns the message of a panic, and safely drops the payload.
 pub fn panic_text(panic: Box<dyn Any + Send>) -> String {
     let text = panic
         .downcast_ref::<&str>()
@@ -38,14 +38,14 @@ pub fn panic_text(panic: Box<dyn Any + Send>) -> String {
         .or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "a panic without a message".into());
     if let Err(another) = catch_unwind(AssertUnwindSafe(|| drop(panic))) {
-        // It panics when it is dropped, and so may what it panics with.
+        // Dropping the payload panicked. Leak the new payload, which might panic on drop too.
         std::mem::forget(another);
     }
     text
 }
 
-/// A future of a user. It ends with the text of its panic where it panics, and dropping it never
-/// does.
+/// Wraps a user's future and catches its panics. A panic in `poll` completes the wrapper with the
+/// panic message. Dropping the wrapper never panics.
 pub struct Guarded<F>(Option<Pin<Box<F>>>);
 
 impl<F: Future> Guarded<F> {
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    /// Panics when it is dropped, with another of its kind.
+    /// Panics on drop, with another `Bomb` as the payload.
     struct Bomb(u32);
 
     impl Drop for Bomb {

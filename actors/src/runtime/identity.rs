@@ -10,37 +10,38 @@ use meshwork_protocol::links::Links;
 use meshwork_protocol::time::Instant;
 use meshwork_protocol::wire::datagram::{MeshIdentity, Sender};
 
-/// Until when a generation's claims hold.
+/// A generation, and the deadline until which its claims are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// What the claims were made under.
+    /// The generation that owns the claims.
     pub generation: Generation,
-    /// When they are no longer this node's, unless the lease is renewed.
+    /// The time at which the claims expire unless the lease is renewed.
     pub deadline: Instant,
 }
 
-/// The node's name, what it runs, and its present lease.
+/// The node's name, handlers and current lease.
 #[derive(Debug)]
 pub struct Identity {
-    /// The mesh it belongs to.
+    /// The mesh that the node belongs to.
     pub mesh: MeshIdentity,
-    /// Its name.
+    /// The node's name.
     pub node: NodeId,
-    /// What it runs: the jobs that it can claim.
+    /// The node's handlers, which determine the jobs that it can claim.
     pub handlers: HandlerSet,
-    /// Handlers that it runs at once.
+    /// The maximum number of handlers that run concurrently.
     pub slots: u32,
-    /// The name of its process, for other nodes on the same machine.
+    /// The name that identifies this process to other nodes on the same machine.
     pub process: Option<String>,
     gossip: SocketAddr,
-    /// Both parts change at once: a new generation without its deadline would end its first handlers
-    /// before they began.
+    /// The generation and the deadline are swapped together. A new generation with the old deadline
+    /// would abort its first handlers before they started.
     lease: ArcSwap<Lease>,
     links: ArcSwap<Links>,
 }
 
 impl Identity {
-    /// The identity of a node that was registered. There is none before: with it, jobs may be run.
+    /// Creates the identity of a registered node. An identity allows jobs to run, so it must not
+    /// exist before registration.
     pub fn new(
         mesh: MeshIdentity,
         node: NodeId,
@@ -60,27 +61,29 @@ impl Identity {
         }
     }
 
-    /// Where others find it.
+    /// Returns the gossip address at which peers reach this node.
     pub fn gossip(&self) -> SocketAddr {
         self.gossip
     }
 
-    /// The present generation. It changes when the lease was lost and a new one was registered.
+    /// Returns the current generation, which changes when the node registers again after losing its
+    /// lease.
     pub fn generation(&self) -> Generation {
         self.lease.load().generation
     }
 
-    /// What owns this node's claims now.
+    /// Returns the node id and generation that currently own this node's claims.
     pub fn owner(&self) -> Owner {
         Owner { node: self.node.clone(), generation: self.generation() }
     }
 
-    /// How this node signs what it sends.
+    /// Returns the sender that identifies this node in outgoing messages.
     pub fn sender(&self) -> Sender {
         Sender { node: self.node.clone(), generation: self.generation() }
     }
 
-    /// Whether claims of `generation` still hold at `now`. Read before every poll of a handler.
+    /// Returns `true` if the claims of `generation` are still valid at `now`. Checked before every
+    /// poll of a handler.
     pub fn lease_holds(&self, generation: Generation, now: Instant) -> bool {
         let lease = self.lease.load();
         lease.generation == generation && now < lease.deadline
@@ -96,12 +99,13 @@ impl Identity {
         self.links.store(links);
     }
 
-    /// A lease was granted or renewed. Only its keeper sets it.
+    /// Publishes a new or renewed lease. Only the lease keeper calls this.
     pub fn set_lease(&self, lease: Lease) {
         self.lease.store(Arc::new(lease));
     }
 
-    /// The present lease is over at once. Only its keeper ends it, or a drain when no handler is left.
+    /// Expires the current lease immediately. Called only by the lease keeper, or by a drain once
+    /// no handler is left.
     pub fn end_lease(&self) {
         self.set_lease(Lease { generation: self.generation(), deadline: Instant::ZERO });
     }

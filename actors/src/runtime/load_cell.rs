@@ -20,7 +20,7 @@ pub struct LoadCell {
 }
 
 impl LoadCell {
-    /// Written by the deque's owner.
+    /// Updates the deque's counts. Only the deque owner calls this.
     pub fn set_deque(&self, queued: usize, stealable: usize) {
         self.activity.fetch_add(u64::from(queued > 0), Ordering::Relaxed);
         self.queued.store(clamp(queued), Ordering::Relaxed);
@@ -28,7 +28,7 @@ impl LoadCell {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// Written by the executor.
+    /// Updates the executor's counts. Only the executor calls this.
     pub fn set_executor(&self, running: usize, slots: usize, service_us: u64) {
         self.activity.fetch_add(u64::from(running > 0), Ordering::Relaxed);
         self.running.store(clamp(running), Ordering::Relaxed);
@@ -43,7 +43,7 @@ impl LoadCell {
         self.activity.load(Ordering::Relaxed)
     }
 
-    /// The load now. Its parts may be of slightly different moments.
+    /// Returns the current load. The fields may be read at slightly different times.
     pub fn load(&self) -> Load {
         let version = self.version.load(Ordering::Acquire);
         Load {

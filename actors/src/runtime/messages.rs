@@ -5,44 +5,44 @@ use std::net::SocketAddr;
 use actix::prelude::*;
 use meshwork_protocol::id::Generation;
 
-/// `LeaseKeeper` registers a generation of at least this one: the mesh remembers a newer one than the
-/// store does.
+/// Asks `LeaseKeeper` to register a higher generation, because the mesh remembers a newer
+/// generation than the store does.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RegisterAgain {
-    /// The lowest generation that will do.
+    /// The lowest acceptable generation.
     pub at_least: Generation,
 }
 
-/// What only the node as a whole can act on, for `Overseer`.
+/// Notifies `Overseer` of an event that affects the whole node.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub enum NodeNotice {
-    /// The mesh remembers a newer generation of this id: register above it.
+    /// The mesh remembers a newer generation of this node id, so the node must register again.
     GenerationTooLow {
-        /// The lowest generation that will do.
+        /// The lowest acceptable generation.
         at_least: Generation,
     },
-    /// A newer generation of this id is alive: this one must stop.
+    /// A newer generation with this node id is alive, so this node must stop.
     Fenced {
         /// The newer generation.
         by: Generation,
     },
-    /// A live node has this id: this one is not admitted.
+    /// This node cannot join because a live node already has its id.
     Refused {
-        /// The address at which the other answers.
+        /// The address of the other node.
         holder: SocketAddr,
     },
-    /// A seed does not answer; it is tried again.
+    /// Joining through a seed failed, and will be retried.
     SeedUnreachable {
-        /// As the operator wrote it.
+        /// The seed's address, as configured.
         seed: String,
-        /// Why it does not.
+        /// The reason for the failure.
         reason: String,
-        /// Whether it does answer, and is of another mesh.
+        /// Whether the seed responded but belongs to another mesh.
         refused: bool,
     },
-    /// The store is gone, for this reason: this node must stop.
+    /// The store is gone, so this node must stop. Contains the reason.
     StoreGone(String),
     /// An operator has asked this node to shut down. Each renewal of the lease repeats this.
     DrainRequested,

@@ -22,7 +22,7 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub struct Metrics {
             $($(#[doc = $doc])* pub $name: Counter,)*
-            /// What each tenant uses.
+            /// Resource usage per tenant.
             pub tenants: Arc<Mutex<Ledger<Tenant>>>,
             jobs: Mutex<JobActivity>,
             attempts: Mutex<Attempts>,
@@ -183,12 +183,12 @@ counters! {
 }
 
 impl Metrics {
-    /// The tables of the actors of jobs, which all run on the arbiter `work`.
+    /// Locks the activity tables of the job actors, which all run on the `work` arbiter.
     pub fn jobs(&self) -> MutexGuard<'_, JobActivity> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The attempts that have finished since the node's last report.
+    /// Locks the attempts that have finished since the node's last report.
     pub fn attempts(&self) -> MutexGuard<'_, Attempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -198,12 +198,13 @@ impl Metrics {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the jobs whose attempts have ended with a lease, and are not in the history yet.
+    /// Locks the list of jobs whose attempts were aborted when a lease ended, and which are not in
+    /// the history yet.
     pub fn interrupted(&self) -> MutexGuard<'_, Vec<JobId>> {
         self.interrupted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds to [`interrupted`](Self::interrupted), as far as there is room.
+    /// Appends `jobs` to [`interrupted`](Self::interrupted), dropping any that exceed its limit.
     pub fn add_interrupted<'a>(&self, jobs: impl Iterator<Item = &'a JobId>) {
         let mut all = self.interrupted();
         all.extend(jobs);
@@ -215,12 +216,12 @@ impl Metrics {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The tables of the failure detector.
+    /// Locks the activity tables of the failure detector.
     pub fn gossip(&self) -> MutexGuard<'_, GossipActivity> {
         self.gossip.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A copy of both; they are not locked together.
+    /// Returns a copy of the job and gossip tables. They are locked one after the other.
     pub fn activity(&self) -> Activity {
         let jobs = self.jobs().clone();
         Activity { jobs, gossip: self.gossip().clone() }
@@ -230,7 +231,7 @@ impl Metrics {
         self.tenants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A job of each of these tenants begins, after so long in the deque.
+    /// Records, by tenant, how long each starting job waited in the deque.
     pub fn queued(&self, jobs: Vec<(Tenant, Duration)>) {
         let mut ledger = self.ledger();
         for (tenant, queued) in jobs {
@@ -238,13 +239,13 @@ impl Metrics {
         }
     }
 
-    /// A tenant has used more.
+    /// Adds `usage` to the totals of `tenant`.
     pub fn used(&self, tenant: &Tenant, usage: &Usage) {
         self.ledger().add(tenant, usage);
     }
 }
 
-/// One counter.
+/// A lock-free counter or gauge.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -259,17 +260,17 @@ impl Counter {
         self.0.fetch_add(n as u64, Ordering::Relaxed);
     }
 
-    /// Sets it, where it says how much there is now.
+    /// Sets the value of a gauge.
     pub fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 
-    /// Raises it to `n` if it is less.
+    /// Raises the value to at least `n`.
     pub fn raise(&self, n: usize) {
         self.0.fetch_max(n as u64, Ordering::Relaxed);
     }
 
-    /// Its value.
+    /// Returns the current value.
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -105,7 +105,7 @@ pub struct Joining {
     pub refused: Vec<(String, String)>,
 }
 
-/// What a node has learnt from its seeds. The released [`Joining`] cannot gain a field.
+/// The node's join status. Wraps [`Joining`], which is public and cannot gain a field.
 #[derive(Clone, Debug, Default)]
 pub struct Seeding {
     /// The progress in joining through other nodes.
@@ -115,7 +115,7 @@ pub struct Seeding {
     pub is_own_seed: bool,
 }
 
-/// The actor.
+/// The actor that decides when the node must stop.
 pub struct Overseer {
     stop: watch::Sender<Option<StopReason>>,
     seeding: watch::Sender<Seeding>,
@@ -125,7 +125,7 @@ pub struct Overseer {
 }
 
 impl Overseer {
-    /// Publishes in `stop`, `seeding` and `drain` what it learns from `deaths` and from notices.
+    /// Creates an overseer that watches `deaths`, and publishes on `stop`, `seeding` and `drain`.
     pub fn new(
         stop: watch::Sender<Option<StopReason>>,
         seeding: watch::Sender<Seeding>,
@@ -136,7 +136,7 @@ impl Overseer {
         Self { stop, seeding, drain, deaths: Some(deaths), register }
     }
 
-    /// The first reason counts.
+    /// Publishes the stop reason, unless one is already set.
     fn stop(&self, reason: StopReason) {
         self.stop.send_if_modified(|stop| {
             let first = stop.is_none();

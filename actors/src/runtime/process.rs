@@ -5,21 +5,22 @@ use std::io::ErrorKind;
 
 use crate::platform::{files, procfs};
 
-/// This process's namespace of a kind, such as `pid`; 0 where `/proc` does not say.
+/// Returns the id of this process's namespace of the given kind, such as `pid`, or 0 if `/proc`
+/// does not provide it.
 pub fn namespace(kind: &str) -> u64 {
     let link = procfs::metadata(&format!("self/ns/{kind}")).ok();
     link.as_ref().and_then(files::identity).map_or(0, |(_, inode)| inode)
 }
 
-/// When a process started, in ticks since the machine started; 0 if there is none, or `/proc` does not say.
-/// One that has ended, and that its parent has not waited for, is none.
+/// Returns the start time of a process, in clock ticks since boot. Returns 0 if the process does
+/// not exist, is a zombie, or cannot be read from `/proc`.
 pub fn start_of(pid: u32) -> u64 {
     start_in(&procfs::read(&format!("{pid}/stat")).unwrap_or_default())
 }
 
 fn start_in(stat: &str) -> u64 {
-    // The second field is the program's name in brackets, and may hold anything; the state is the third,
-    // the start the 22nd.
+    // Field 2 is the program name in parentheses, and may contain any character. Field 3 is the
+    // process state, and field 22 the start time.
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let mut fields = after_name.split_whitespace();
     match fields.next() {
@@ -28,32 +29,33 @@ fn start_in(stat: &str) -> u64 {
     }
 }
 
-/// Whether `/proc` shows the processes of others (`hidepid`): the first one of a namespace is always there.
+/// Returns `true` unless `hidepid` hides other users' processes. Checks PID 1, which exists in
+/// every namespace.
 fn shows_others() -> bool {
     procfs::metadata("1/stat").is_ok()
 }
 
-/// The machine in its present run; `None` where `/proc` does not say.
+/// Returns the machine's boot id, or `None` if `/proc` does not provide it.
 fn run() -> Option<String> {
     let run = procfs::read("sys/kernel/random/boot_id").ok()?;
     Some(run.trim().to_owned())
 }
 
-/// The machine in its present run, and the namespace of process numbers; `None` where `/proc` does not
-/// say.
+/// Returns the boot id and the PID namespace, or `None` if `/proc` does not provide them.
 fn here() -> Option<String> {
     let (run, namespace) = (run()?, namespace("pid"));
     (namespace != 0).then(|| format!("{run} {namespace}"))
 }
 
-/// Names the machine in its present run to those who count its uptime: where this is the same, they
-/// count the same. `None` where `/proc` does not say.
+/// Returns the boot id and the time namespace, or `None` if `/proc` does not provide them.
+/// Processes with the same value read the same uptime.
 pub fn machine_run() -> Option<String> {
-    // Where the kernel has no namespaces of time, all count the same.
+    // On a kernel without time namespaces, the id is 0 and all processes share one clock.
     run().map(|run| format!("{run} {}", namespace("time")))
 }
 
-/// The name of this process: machine, namespace, number and start. `None` where `/proc` does not say.
+/// Returns this process's name: its boot id, PID namespace, PID and start time. Returns `None` if
+/// `/proc` does not provide them.
 pub fn this() -> Option<String> {
     let pid = std::process::id();
     let start = start_of(pid);
@@ -73,8 +75,8 @@ pub fn have_handlers_ended(name: &str) -> bool {
     !name.starts_with(WITH_WORKERS) && has_ended(name) == Some(true)
 }
 
-/// Whether the process of this name has ended; `None` where that cannot be said from here: it is of
-/// another machine, or another container.
+/// Returns whether the named process has exited, or `None` if that is unknown, for example because
+/// it runs on another machine or in another container.
 pub fn has_ended(name: &str) -> Option<bool> {
     let name = name.strip_prefix(WITH_WORKERS).unwrap_or(name);
     let (before, start) = name.rsplit_once(' ')?;

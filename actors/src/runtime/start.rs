@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::runtime::guard::Guarded;
 
-/// An address whose actor is still to be started.
+/// The address of an actor that has not started yet.
 pub struct Unstarted<A: Actor> {
     name: &'static str,
     addr: Addr<A>,
@@ -29,24 +29,26 @@ impl<A> Unstarted<A>
 where
     A: Actor<Context = FairContext<A>>,
 {
-    /// A mailbox of `bound` messages. `send` waits for room in it and `try_send` refuses; `do_send`
-    /// ignores it, and is for senders that are bounded elsewhere.
+    /// Creates an address whose actix mailbox holds `bound` messages. When the mailbox is full,
+    /// `send` waits and `try_send` fails. `do_send` ignores the bound, so its callers must be
+    /// bounded in another way.
     pub fn new(name: &'static str, bound: usize) -> Self {
         let (sender, receiver) = channel::channel(bound);
         Self { name, addr: Addr::new(sender), receiver }
     }
 
-    /// The actor's type.
+    /// Returns the actor's type name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The address.
+    /// Returns the actor's address.
     pub fn addr(&self) -> Addr<A> {
         self.addr.clone()
     }
 
-    /// Starts the actor on `arbiter`, where `make` builds it. An arbiter that has stopped is reported.
+    /// Builds the actor with `make` on `arbiter`, and starts it there. If the arbiter has stopped,
+    /// reports that to `deaths`.
     pub fn start<F>(self, arbiter: &ArbiterHandle, deaths: &Deaths, make: F) -> Running
     where
         F: FnOnce(&mut FairContext<A>) -> A + Send + 'static,
@@ -59,8 +61,8 @@ where
         let recorder = turns.clone();
         arbiter.spawn_fn(move || {
             actix_rt::spawn(async move {
-                // Held as long as the actor is: one that nobody can send to, and that waits for
-                // nothing, would end.
+                // Hold the address while the actor runs, because actix stops an idle actor that has
+                // no address.
                 let addr = addr;
                 let life = Guarded::new(async move {
                     let mut context = FairContext::with_receiver(receiver, Budget::default());
@@ -70,7 +72,7 @@ where
                 });
                 let end = tokio::select! {
                     end = life => Some(end),
-                    // An actor that is to stop is told so by a sender that goes.
+                    // Dropping the sender requests a normal stop. Sending injects a failure.
                     struck = stopped => struck.ok().map(|()| Err("injected failure".to_owned())),
                 };
                 watch.end(end.map(|end| match end {
@@ -84,7 +86,7 @@ where
     }
 }
 
-/// Reports an actor that is dropped before it ended, or before it began: with its arbiter.
+/// Reports a failure if the actor is dropped with its arbiter, even before it has started.
 struct Watch {
     deaths: Deaths,
     name: &'static str,
@@ -92,7 +94,8 @@ struct Watch {
 }
 
 impl Watch {
-    /// The actor has ended, for this reason if not because it was told to.
+    /// Disarms the guard after the actor has stopped. `reason` is `None` for a requested stop, and
+    /// is reported otherwise.
     fn end(mut self, reason: Option<String>) {
         self.watching = false;
         if let Some(reason) = reason {
@@ -109,7 +112,7 @@ impl Drop for Watch {
     }
 }
 
-/// An actor that was started.
+/// A handle to a started actor.
 pub struct Running {
     name: &'static str,
     stop: Option<oneshot::Sender<()>>,
@@ -118,7 +121,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Its type.
+    /// Returns the actor's type name.
     pub fn name(&self) -> &'static str {
         self.name
     }
@@ -128,52 +131,52 @@ impl Running {
         self.turns.clone()
     }
 
-    /// Ends the actor as a fault of its own would: for tests of what follows from that.
+    /// Stops the actor as if it had failed. For tests.
     #[doc(hidden)]
     pub fn strike(&mut self) {
         if let Some(stop) = self.stop.take() {
-            // One that has ended already needs no blow.
+            // Sending fails only if the actor has already stopped.
             let _ = stop.send(());
         }
     }
 
-    /// Ends the actor now, whatever waits in its mailbox, and waits until it is gone.
+    /// Stops the actor without handling its queued messages, and waits until it is dropped.
     pub async fn stop(mut self) {
         drop(self.stop.take());
-        // The sender is dropped, never used: an error is the signal.
+        // The task signals completion by dropping the sender, so an error is expected.
         let _ = (&mut self.done).await;
     }
 }
 
-/// Where the ends of actors are reported.
+/// Reports actors that stop unexpectedly.
 #[derive(Clone)]
 pub struct Deaths {
     sender: mpsc::UnboundedSender<Death>,
     expected: Arc<AtomicBool>,
 }
 
-/// An actor that ended by itself.
+/// A report that an actor stopped unexpectedly.
 #[derive(Clone, Debug)]
 pub struct Death {
-    /// Its type.
+    /// The actor's type name.
     pub actor: &'static str,
-    /// The panic's text, or that it ended without one.
+    /// The panic message, or a description of how the actor stopped.
     pub reason: String,
 }
 
 impl Deaths {
-    /// A reporter, and where its reports arrive: one an actor at most.
+    /// Creates a reporter and the receiver of its reports. Each actor reports at most once.
     pub fn new() -> (Self, mpsc::UnboundedReceiver<Death>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self { sender, expected: Arc::default() }, receiver)
     }
 
-    /// The node ends: from now on the ends of its actors are expected, and not reported.
+    /// Suppresses further reports, because the node is shutting down.
     pub fn expect(&self) {
         self.expected.store(true, Ordering::Relaxed);
     }
 
-    /// Reports an actor's end, or a fault that must end its node.
+    /// Reports a stopped actor, or another fault that must stop the node.
     pub fn report(&self, actor: &'static str, reason: String) {
         if self.expected.load(Ordering::Relaxed) {
             tracing::debug!(actor, reason, "an actor stopped during node shutdown");
@@ -251,7 +254,7 @@ mod tests {
         let (deaths, mut reports) = Deaths::new();
         let running =
             Unstarted::<Echo>::new("Echo", 8).start(&Arbiter::current(), &deaths, |_| Echo);
-        // A turn of the arbiter is all that an actor needs to end.
+        // If the actor were going to stop, one event loop iteration would be enough.
         tokio::task::yield_now().await;
         let next = Unstarted::<Echo>::new("Echo", 8);
         let addr = next.addr();

@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-/// How often one that missed events is tried again. A snapshot is made as often at most.
+/// How often delivery to lagging subscribers is retried. Each retry builds at most one snapshot.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// An item in an event stream: a snapshot of type `S`, an event of type `E`, or a count of missed
@@ -115,7 +115,7 @@ where
     }
 }
 
-/// What became of an offer to a sink.
+/// The result of trying to send a delivery to a sink.
 enum Offered {
     Taken,
     Full,
@@ -146,14 +146,16 @@ impl<E: Send, S: Send> Sink<E, S> {
     }
 }
 
-/// How far a subscriber is.
+/// Whether a subscriber is up to date.
 #[derive(Clone, Copy)]
 enum Progress {
-    /// It has no snapshot yet. Events until then are part of it, and not missed.
+    /// The subscriber awaits its first snapshot. Earlier events will be included in that snapshot,
+    /// so they do not count as missed.
     New,
-    /// It has got everything.
+    /// The subscriber has received every event.
     InStep,
-    /// It waits for a snapshot. `missed` events were not told of yet.
+    /// The subscriber needs a new snapshot. `missed` counts the dropped events that have not been
+    /// reported yet.
     Behind { missed: u64 },
 }
 
@@ -163,7 +165,7 @@ struct Row<E: Send + 'static, S: Send + 'static> {
 }
 
 impl<E: Send, S: Send> Row<E, S> {
-    /// Passes an event on, or counts it as missed; returns whether the subscriber is still there.
+    /// Delivers an event, or counts it as missed. Returns `false` if the sink is closed.
     fn publish(&mut self, event: impl FnOnce() -> E) -> bool {
         match &mut self.progress {
             Progress::New => true,
@@ -182,7 +184,8 @@ impl<E: Send, S: Send> Row<E, S> {
         }
     }
 
-    /// Brings the subscriber into step if it has room; returns whether it is still there.
+    /// Brings the subscriber up to date if its sink has room. Returns `false` if the sink is
+    /// closed.
     fn catch_up(&mut self, snapshot: impl FnOnce() -> S) -> bool {
         match self.progress {
             Progress::InStep => return !self.sink.is_gone(),
@@ -226,30 +229,31 @@ where
         self.rows.push(Row { sink, progress: Progress::New });
     }
 
-    /// Passes an event on to those who are in step. Those who are gone are forgotten.
+    /// Delivers an event to the subscribers that are up to date, and removes closed ones.
     pub fn publish(&mut self, event: &E) {
         self.rows.retain_mut(|row| row.publish(|| event.clone()));
     }
 
-    /// Gives those who are not in step what they lack, if they have room. `snapshot` includes every
-    /// event that was published, and no other; it is made at most once. Those who are gone are
-    /// forgotten.
+    /// Sends the missed count and a snapshot to each lagging subscriber that has room, and removes
+    /// closed subscribers.
+    ///
+    /// `snapshot` is called at most once, and must reflect exactly the events published so far.
     pub fn catch_up(&mut self, snapshot: impl Fn() -> S) {
         let mut made = None;
         self.rows.retain_mut(|row| row.catch_up(|| made.get_or_insert_with(&snapshot).clone()));
     }
 
-    /// Whether any subscriber is not in step.
+    /// Returns `true` if any subscriber is waiting for a snapshot.
     pub fn any_behind(&self) -> bool {
         self.rows.iter().any(|row| !matches!(row.progress, Progress::InStep))
     }
 
-    /// The number of subscribers.
+    /// Returns the number of subscribers.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -257,16 +261,16 @@ where
 
 /// An actor that has subscribers.
 pub trait Publisher: Actor<Context = FairContext<Self>> {
-    /// What it publishes.
+    /// The type of the published events.
     type Event: Clone + Send + 'static;
-    /// What its events add up to.
+    /// The state that results from all events so far.
     type Snapshot: Clone + Send + 'static;
 
-    /// Where it holds its subscribers.
+    /// Returns the actor's subscribers.
     fn subscribers(&mut self) -> &mut Subscribers<Self::Event, Self::Snapshot>;
 
-    /// What all events add up to. It is asked for between two messages, when every event of the
-    /// first has been published.
+    /// Returns the current state. Called only between messages, after all events of the previous
+    /// message have been published.
     fn snapshot(&self) -> Self::Snapshot;
 
     /// Adds a subscriber: the snapshot is its first delivery.
@@ -285,7 +289,7 @@ pub trait Publisher: Actor<Context = FairContext<Self>> {
         self.retry_later(ctx);
     }
 
-    /// Gives those who missed something what they lack, and tries again later while any lacks it.
+    /// Brings lagging subscribers up to date, and schedules a retry if any still lag.
     fn catch_up(&mut self, ctx: &mut FairContext<Self>) {
         let mut subscribers = std::mem::take(self.subscribers());
         subscribers.catch_up(|| self.snapshot());
@@ -293,7 +297,7 @@ pub trait Publisher: Actor<Context = FairContext<Self>> {
         self.retry_later(ctx);
     }
 
-    /// Sets the timer of [`Publisher::catch_up`] if any subscriber is not in step.
+    /// Schedules [`Publisher::catch_up`] if any subscriber lags.
     fn retry_later(&mut self, ctx: &mut FairContext<Self>) {
         let subscribers = self.subscribers();
         if subscribers.any_behind() && !subscribers.retry_is_set {
@@ -311,7 +315,7 @@ mod tests {
     use super::*;
     use crate::runtime::fair::StartFair;
 
-    /// Events are numbers from 1, a snapshot is the number of the last.
+    /// Events are numbered from 1. A snapshot is the number of the latest event.
     type Got = Delivery<u32, u32>;
     use Delivery::{Event, Missed, Snapshot};
 
@@ -360,7 +364,7 @@ mod tests {
         }
         assert!(subscribers.any_behind());
         assert_eq!(got(&mut slow), [Snapshot(0), Event(1)]);
-        // It has room again, but what was missed comes first.
+        // The channel has room again, but no event is delivered before the missed count.
         subscribers.publish(&6);
         assert_eq!(got(&mut slow), []);
         subscribers.catch_up(|| 6);
@@ -460,7 +464,7 @@ mod tests {
 
         fn handle(&mut self, UpTo(n): UpTo, ctx: &mut FairContext<Self>) {
             let first = self.last + 1;
-            // The snapshot runs ahead of the events, as that of a machine does.
+            // As in a state machine, the state changes before the events are emitted.
             self.last = n;
             for event in first..=n {
                 self.emit(&event, ctx);
@@ -476,7 +480,7 @@ mod tests {
         }
     }
 
-    /// Holds each delivery until it may go on.
+    /// A subscriber that blocks after each delivery until `go` is set.
     struct Slow {
         seen: mpsc::UnboundedSender<Got>,
         go: tokio::sync::watch::Receiver<bool>,

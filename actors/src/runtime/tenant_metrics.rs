@@ -65,7 +65,7 @@ impl TenantMetrics {
         }
     }
 
-    /// A row a tenant, who used most first, and one for the others if there are any.
+    /// Returns one row per tenant, busiest first, and a final row for any remaining tenants.
     pub(super) fn of(ledger: &Ledger<Tenant>) -> Vec<Self> {
         let row = |(tenant, usage): (&Tenant, &Usage)| Self {
             stall_us: micros(ledger.stalled(tenant)),

@@ -23,18 +23,18 @@ mod spans {
 
     static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
 
-    /// Spans are made by `tracer` from now on. The first call of a process counts.
+    /// Enables spans, which `tracer` creates. Only the first call in a process has an effect.
     pub fn enable(tracer: BoxedTracer) {
         TRACER.get_or_init(|| tracer);
     }
 
-    /// Whether spans are made.
+    /// Returns `true` if spans are enabled.
     #[inline]
     pub fn is_enabled() -> bool {
         TRACER.get().is_some()
     }
 
-    /// The span that the caller is in.
+    /// Returns the trace context of the caller's current span.
     pub fn current() -> Option<TraceContext> {
         TRACER.get()?;
         let of = |context: Context| headers(context.span().span_context());
@@ -58,7 +58,8 @@ mod spans {
         }
     }
 
-    /// A span that began `ago`; without a parent, the first of a trace.
+    /// Creates a span whose start time is `ago` in the past. Without a parent, the span starts a
+    /// new trace.
     pub fn begin(
         name: &'static str,
         parent: Option<&TraceContext>,
@@ -79,7 +80,7 @@ mod spans {
     pub struct OpenSpan(BoxedSpan);
 
     impl OpenSpan {
-        /// What its children have as their parent.
+        /// Returns the trace context to use as the parent of child spans.
         pub fn context(&self) -> Option<TraceContext> {
             headers(self.0.span_context())
         }

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::micros;
 
-/// Upper bounds within one decade: the series R10 of ISO 3, rounded. Each is about a quarter above the one before.
-/// 60 stands for 63, so that an alert can have a threshold of one minute.
+/// The bucket bounds within one power of ten: the R10 series of ISO 3, rounded. Each is about 25%
+/// above the previous one. 63 is replaced by 60, so that an alert can have a threshold of one
+/// minute.
 const DECADE: [u64; 10] = [10, 12, 16, 20, 25, 32, 40, 50, 60, 80];
 
-/// The upper bound of the bucket that `us` falls into.
+/// Returns the upper bound of the bucket that `us` falls into.
 fn bound_of(us: u64) -> u64 {
     let scale = 10_u64.pow(us.max(10).ilog10() - 1);
     let mut bounds = DECADE.into_iter().map(|step| step.saturating_mul(scale));
@@ -28,7 +29,7 @@ fn bound_of(us: u64) -> u64 {
 /// memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
-    /// Upper bounds in microseconds, ascending, and counts.
+    /// Pairs of upper bound in microseconds and sample count, sorted by bound.
     buckets: Vec<(u64, u64)>,
     count: u64,
     sum_us: u64,

@@ -21,7 +21,7 @@ pub(super) struct HandlerFigures {
 }
 
 impl HandlerFigures {
-    /// The times are unknown if any attempts are `untimed`.
+    /// Summarizes one handler. The times are `None` if `untimed` counts any attempts.
     fn new(handler: &str, timed: &Figures, untimed: Outcomes) -> Self {
         let mut outcomes = timed.outcomes();
         outcomes.add(untimed);
@@ -40,7 +40,7 @@ impl HandlerFigures {
     }
 }
 
-/// Returns the handlers of one queue, or of all, by name.
+/// Returns each handler's figures, sorted by name, for one queue or for all queues.
 pub(super) fn by_handler(rollups: &[Rollup], queue: Option<String>) -> Vec<HandlerFigures> {
     let selection = Selection { queue, handler: None };
     let mut sums = BTreeMap::<&str, (Figures, Outcomes)>::new();

@@ -5,7 +5,8 @@ use serde::Serialize;
 use crate::id::Tenant;
 use crate::store::turns::StateKey;
 
-/// How often a node adds its figures. It divides a minute, so that no write spans two rollups.
+/// How often a node writes its figures. The interval divides a minute evenly, so that no write
+/// spans two rollups.
 pub const WRITE_EVERY_MS: u64 = 20_000;
 
 /// The time that a history covers.
@@ -22,7 +23,7 @@ impl Period {
     /// All periods.
     pub const ALL: [Self; 3] = [Self::Hour, Self::Day, Self::Week];
 
-    /// Returns the minutes of each rollup, and the number of rollups.
+    /// Returns the length of a rollup in minutes, and the number of rollups.
     const fn shape(self) -> (u64, u64) {
         match self {
             Self::Hour => (1, 60),

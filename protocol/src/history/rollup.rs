@@ -13,7 +13,8 @@ use crate::time::micros;
 
 /// Values by handler and by a second name, such as a queue.
 ///
-/// Beyond [`PAIRS_MAX`] values, further names share [`OTHER`]. Beyond twice as many, so do further handlers.
+/// Once the table has [`PAIRS_MAX`] values, new second names are counted as [`OTHER`]. At twice
+/// that size, new handlers are too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Table<T>(BTreeMap<String, BTreeMap<String, T>>);
@@ -28,7 +29,8 @@ impl<T: Default> Table<T> {
         change(self.0.entry(handler.into()).or_default().entry(name.into()).or_default());
     }
 
-    /// Returns the names under which a pair is kept if only `max` pairs are told apart.
+    /// Returns the key of the row that counts a pair, given that only `max` pairs get their own
+    /// row.
     pub(super) fn place<'a>(
         &self,
         handler: &'a str,
@@ -70,11 +72,11 @@ pub struct Figures {
     pub runs: Histogram,
     /// The number of those attempts that failed.
     pub failed: u64,
-    /// The number of attempts that ended with their node's lease, and so have no run time.
+    /// The number of attempts aborted because their node's lease ended. They have no run time.
     pub interrupted: u64,
     /// The greatest number of due jobs that was counted.
     pub due: u64,
-    /// The share of the failures in `runs`, until the figures leave their node.
+    /// The count and run time of the failed attempts in `runs`. Known only on the local node.
     #[serde(skip)]
     wasted: Work,
 }
@@ -132,13 +134,14 @@ impl Work {
     }
 }
 
-/// What a [`Mark`] stands for.
+/// The kind of event that a [`Mark`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MarkKind {
     /// A node has started.
     Start,
-    /// An operator has changed jobs or an actor. These marks are frequent, so they have their own room.
+    /// An operator has changed jobs or an actor. These marks are frequent, so they have a separate
+    /// limit.
     Job,
     /// An operator has changed something else, such as a queue or a node.
     #[serde(other)]
@@ -154,13 +157,13 @@ pub struct Mark {
     pub text: String,
 }
 
-/// The figures of one interval, or one node's addition to them.
+/// The figures of one interval, or a delta that one node adds to them.
 ///
 /// Nodes of different versions rewrite each other's JSON, so every field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollup {
-    /// The start of the interval by the store's clock. An addition has any time within it.
+    /// The start of the interval on the store's clock. In a delta, any time within the interval.
     pub at_ms: u64,
     /// The figures by handler and queue.
     pub queues: Table<Figures>,
@@ -168,19 +171,20 @@ pub struct Rollup {
     pub is_counted: bool,
     /// The first events of each kind.
     pub marks: Vec<Mark>,
-    /// The successful attempts by handler and node. Quick failures would make a recovery look slow.
+    /// The successful attempts by handler and node. Failures are excluded, because a recovery from
+    /// quick failures would look like a slowdown.
     pub(super) nodes: Table<Work>,
     /// The outcomes of the pairs that share a row of `queues`. A node of version 0.1.2 drops them.
     pub(super) folded: Table<Outcomes>,
-    /// The greatest backlogs, where an empty name stands for all. Queues peak at different times, so these
-    /// cannot be added up from `queues`.
+    /// The peak backlogs by handler and queue. An empty name means all handlers or all queues.
+    /// Queues peak at different times, so these cannot be summed from `queues`.
     pub(super) peaks: Table<u64>,
-    /// The random id of each recent writer, and the number of its last addition.
+    /// The random id of each recent writer, and the sequence number of its last delta.
     writers: Vec<(u64, u64)>,
 }
 
 impl Rollup {
-    /// Returns the addition of `node`.
+    /// Creates a delta from the figures of `node`.
     pub fn of_node(node: &NodeId, queues: Table<Figures>) -> Self {
         let mut nodes = Table::<Work>::default();
         for (handler, _, Figures { runs, wasted, .. }) in queues.iter() {
@@ -192,7 +196,8 @@ impl Rollup {
         Self { queues, nodes, ..Self::default() }
     }
 
-    /// Returns the rollup that starts at `at_ms`, which is empty if its row has another or cannot be read.
+    /// Parses the rollup that starts at `at_ms`. Returns an empty rollup if `record` is missing,
+    /// invalid or from another interval.
     pub fn read(record: Option<&str>, at_ms: u64) -> Self {
         Self::parse(record).or_empty(at_ms)
     }
@@ -205,10 +210,10 @@ impl Rollup {
         if self.at_ms == at_ms { self } else { Self { at_ms, ..Self::default() } }
     }
 
-    /// Returns `record` with this addition, which is the `nth` of its `writer`.
+    /// Adds this delta, the `nth` from `writer`, to the stored `record`, and returns the new JSON.
     ///
-    /// Returns `None` if the record already has it, or if the ring has passed its interval. A rollup from
-    /// the future is replaced, because a wrong clock has written it.
+    /// Returns `None` if the record already includes the delta, or holds a later interval. A record
+    /// dated in the future is replaced, because it was written with a wrong clock.
     pub fn added_to(
         &self,
         record: Option<&str>,

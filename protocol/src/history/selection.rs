@@ -1,4 +1,4 @@
-//! Reads the figures of one queue or handler from a rollup, and tells which of them are unknown.
+//! Reads the figures of one queue or handler from a rollup, and determines which are unknown.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use super::rollup::{Figures, Outcomes, Rollup};
 use crate::activity::{Histogram, OTHER};
 use crate::time::micros;
 
-/// The jobs that a history is about. The default is all of them.
+/// Filters a history by queue and handler. The default selects all jobs.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs, reason = "described above")]
 pub struct Selection {
@@ -20,7 +20,7 @@ pub(super) struct Point {
     at_ms: u64,
     succeeded: u64,
     failed: u64,
-    /// Otherwise the two counts are lower bounds.
+    /// Whether `succeeded` and `failed` are exact. If not, they are lower bounds.
     complete: bool,
     due: Option<u64>,
     wait_p50_ms: Option<f64>,
@@ -52,7 +52,8 @@ impl Selection {
         rollup.queues.iter().filter(move |it| self.admits((it.0, it.1)))
     }
 
-    /// Returns the known parts of the mixed rows, selected or not.
+    /// Returns the recorded outcomes of each pair that was folded into a mixed row, whether or not
+    /// the pair is selected.
     pub(super) fn parts<'a>(&self, rollup: &'a Rollup) -> Vec<((&'a str, &'a str), Outcomes)> {
         let is_part = |names: (&str, &str)| {
             !self.is_mixed(names)
@@ -97,7 +98,8 @@ impl Selection {
         }
     }
 
-    /// Returns the greatest backlog, given the greatest of any selected and of any mixed row.
+    /// Returns the selection's peak backlog, if known. `own` is the highest backlog of any selected
+    /// row, and `mixed` the highest of any mixed row.
     fn peak(&self, rollup: &Rollup, own: u64, mixed: u64) -> Option<u64> {
         let [handler, queue] =
             [&self.handler, &self.queue].map(|it| it.as_deref().unwrap_or_default());

@@ -7,11 +7,13 @@ use serde::Serialize;
 use super::rollup::{Rollup, Work};
 use crate::activity::OTHER;
 
-/// Load alone can double a run time.
+/// The smallest slowdown factor that is reported. Load alone can double a run time.
 const FACTOR_MIN: f64 = 3.0;
-/// Shorter run times vary by that factor with the scheduling of threads.
+/// The shortest run time that can count as slow. Below it, thread scheduling alone can explain the
+/// slowdown.
 const SLOW_MS_MIN: f64 = 50.0;
-/// Fewer attempts, before or since, can be a few unusual jobs.
+/// The attempts required both before and after the onset, so that a few unusual jobs are not
+/// reported as a slowdown.
 const ATTEMPTS_MIN: u64 = 10;
 /// A node that has not run the handler for this many rollups is no longer reported.
 const RECENT: usize = 3;
@@ -54,9 +56,10 @@ pub(super) fn slowdowns(rollups: &[Rollup], wanted: impl Fn(&str) -> bool) -> Ve
     found
 }
 
-/// Returns the first rollup from which on all of a node's are slow, with the means before and since.
+/// Finds the start of a slowdown that is still ongoing on a node. Returns the index of the first
+/// slow rollup, and the mean run times before and after.
 ///
-/// A node without a past, such as one that a deployment has added, is compared with `all` nodes.
+/// A node with too little history, such as a newly deployed one, is compared with `all` nodes.
 fn onset(own: &[Work], all: &[Work]) -> Option<(usize, f64, f64)> {
     own.iter().rev().take(RECENT).find(|it| it.0 > 0)?;
     let mut before = [Work::default(); 2];

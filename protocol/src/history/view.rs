@@ -10,7 +10,7 @@ use super::rollup::{Mark, MarkKind, Rollup, Work};
 use super::selection::{Point, Selection};
 use super::slowdown::{Slowdown, slowdowns};
 
-/// More lines cannot be told apart in one chart.
+/// The maximum number of nodes in a chart. More lines would be hard to distinguish.
 const NODES_MAX: usize = 6;
 
 /// The body of `GET /api/v1/history`, whose fields the OpenAPI file describes.
@@ -34,7 +34,7 @@ struct NodeLine {
 }
 
 impl History {
-    /// Describes `rollups`, of which there is one for each of the period's [starts](Period::starts).
+    /// Builds the history from `rollups`, one for each of the period's [starts](Period::starts).
     pub fn new(now_ms: u64, period: Period, rollups: &[Rollup], selection: &Selection) -> Self {
         let all = || rollups.iter().flat_map(Rollup::names);
         let selected: BTreeSet<_> =
@@ -58,7 +58,7 @@ impl History {
     }
 }
 
-/// Returns the nodes whose latest mean is the highest, by name.
+/// Returns the nodes with the highest latest mean run time, sorted by name.
 fn slowest_nodes(rollups: &[Rollup], handlers: &BTreeSet<&str>) -> Vec<NodeLine> {
     let mut nodes = BTreeMap::new();
     for (nth, rollup) in rollups.iter().enumerate() {

@@ -33,7 +33,7 @@ pub struct JobOption {
     pub excludes: Option<&'static str>,
     /// Whether the value identifies one job, so that the jobs of a file cannot share it.
     pub identifies_job: bool,
-    /// Whether the value suits every job of a schedule.
+    /// Whether the option can be set on a schedule, where it applies to every job.
     pub suits_schedule: bool,
 }
 
@@ -101,7 +101,8 @@ macro_rules! options {
                 $(self.$name.is_some() && name == stringify!($name))||*
             }
 
-            /// Takes the options that are neither set nor excluded from `defaults`.
+            /// Fills unset options from `defaults`, except those that conflict with an option that
+            /// is set.
             #[doc(hidden)]
             #[must_use]
             pub fn or(mut self, defaults: &Self) -> Self {

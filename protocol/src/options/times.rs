@@ -28,7 +28,8 @@ pub(super) fn parse_duration(text: &str) -> Option<u64> {
     u64::try_from(total / BILLION / 1_000_000).ok().filter(|ms| *ms <= DURATION_MS_MAX)
 }
 
-/// Returns the numbers of a duration in billionths, each with the length of its unit.
+/// Splits a duration into its components. Each is a number in billionths, and the length of its
+/// unit in nanoseconds.
 fn parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
     let mut parts = Vec::new();
     loop {
@@ -49,7 +50,7 @@ fn parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
     }
 }
 
-/// Reads what follows the `P` of an ISO 8601 duration, like [`parts`].
+/// Like [`parts`], but parses an ISO 8601 duration after its leading `P`.
 fn iso_parts(mut text: Text<'_>) -> Option<Vec<(u128, u128)>> {
     let mut parts = Vec::new();
     let mut read = |text: &mut Text<'_>, units: &[(&str, &str)]| {
@@ -79,7 +80,7 @@ fn unit_ns(unit: &str) -> Option<u128> {
         "h" | "hr" | "hour" => 3_600 * BILLION,
         "d" | "day" => 86_400 * BILLION,
         "w" | "wk" | "week" => 604_800 * BILLION,
-        // These have no fixed length, so only zero is in range, as in `P0Y0M1D`.
+        // Months and years have no fixed length, so only zero is accepted, as in `P0Y0M1D`.
         "mo" | "month" | "y" | "yr" | "year" => u128::MAX,
         _ => return None,
     })

@@ -111,7 +111,8 @@ pub(super) enum After {
     End(End),
 }
 
-/// An enum, because serde would also read a struct from an array.
+/// The object `{"end_of": ID}`. This is an enum because serde would also accept an array for a
+/// struct.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum End {
     #[serde(rename = "end_of")]

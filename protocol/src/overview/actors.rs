@@ -11,7 +11,8 @@ use crate::durable::{Holder, type_of};
 use crate::store::LeaseRow;
 use crate::store::stuck::Suspect;
 
-/// Adds one item for each type of the actors whose first messages show an unreadable state.
+/// Adds one item per actor type for the actors whose first queued message failed on an unreadable
+/// actor state.
 pub fn add_unreadable(findings: &mut Findings, suspects: &[Suspect]) {
     let errors: BTreeMap<_, _> = suspects
         .iter()

@@ -14,26 +14,29 @@ use crate::store::nodes::{NodeState, NodeStatus};
 /// The most items of one kind in an overview.
 pub const ITEMS_MAX: usize = 100;
 
-/// What an operator can do about halted flows.
+/// The advice shown to operators about halted flows.
 pub const HALT_REMEDY: &str = "Fix the cause and resume with `meshwork retry --halted`, or cancel \
     to compensate; see docs/RUNBOOK.md#halted-flow";
 
-/// A pause with a backlog becomes critical after this long, because it may have been forgotten.
+/// A paused queue with a backlog becomes critical after this long, because the pause may have been
+/// forgotten.
 const PAUSE_FORGOTTEN_MS: u64 = 3_600_000;
 
 /// A node or a queue is failing if this share of its attempts fail.
 const FAILING_SHARE: f64 = 0.9;
 
-/// Fewer failures than about five per minute can be one bad job.
+/// The lowest failure rate at which a node counts as failing, about five per minute. One bad job
+/// can cause a lower rate.
 const FAILING_PER_S_MIN: f64 = 0.08;
 
-/// With the default retries, fewer failures in a minute can be three bad jobs in a quiet queue.
+/// The failures per minute needed for a queue to count as failing. With the default retries, three
+/// bad jobs in a quiet queue can explain a lower count.
 const QUEUE_FAILURES_MIN: u64 = 20;
 
 /// A store is slow if a small read takes this long.
 const ROUND_TRIP_SLOW_MS: f64 = 1_000.0;
 
-/// A snapshot is reported at the same age as by `meshwork doctor`.
+/// The age at which a database snapshot is reported. `meshwork doctor` uses the same age.
 const SNAPSHOT_OLD_MS: u64 = 600_000;
 
 /// A skipped tick is reported for this long, unless the schedule runs again first.
@@ -171,8 +174,8 @@ pub struct Attention {
     /// A job that shows the problem. There may be more.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
-    /// When the problem began or was first seen, in milliseconds since the Unix epoch. The mesh looks
-    /// at least once a minute. It is set in every item of an overview.
+    /// When the problem began or was first seen, in milliseconds since the Unix epoch. The mesh
+    /// checks at least once a minute. This field is set in every item of an overview.
     pub since_ms: Option<u64>,
 }
 
@@ -196,7 +199,8 @@ impl Attention {
 
     /// Identifies the problem from one overview to the next, while its figures change.
     pub(super) fn subject(&self) -> String {
-        // The store can have an outage and an old snapshot.
+        // An outage and an old snapshot have the same kind, so only the severity distinguishes
+        // them.
         let severity = (self.kind == AttentionKind::Store).then_some(self.severity);
         serde_json::json!([
             self.kind,
@@ -271,7 +275,7 @@ pub(super) fn failing_queues(queues: &[QueueOverview], nodes: &[NodeStatus]) -> 
 
 /// Reports the nodes that are unreachable, and those that fail while the others mostly succeed.
 pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention> {
-    // Several nodes may be broken alike, so each is compared with those that are not.
+    // Several nodes may have the same fault, so compare each only with the healthy nodes.
     let fails_all = |it: &NodeOverview| {
         it.failed_per_s >= FAILING_PER_S_MIN && mostly_fails(it.failed_per_s, it.succeeded_per_s)
     };
@@ -299,7 +303,8 @@ pub(super) fn of_nodes(nodes: &[NodeOverview]) -> impl Iterator<Item = Attention
         } else if it.quarantined.is_empty() {
             return None;
         } else {
-            // The node runs few jobs of these handlers now, so its last error may be another one's.
+            // The node now runs few jobs of the quarantined handlers, so its last error may come
+            // from another handler.
             let is_related = |scope: &String| {
                 let handler = scope.split_once(" (tenant ").map_or(scope.as_str(), |it| it.0);
                 it.last_error.as_ref().is_some_and(|it| it.starts_with(&format!("{handler}: ")))

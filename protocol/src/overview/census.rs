@@ -1,4 +1,4 @@
-//! The census that the nodes share, and the rules for who counts and when.
+//! The census that the nodes share, and the rules for which node counts and when.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,43 +19,48 @@ pub const QUEUES_MAX: usize = 1_000;
 /// The most queues that have a label of their own in metrics.
 pub const LABELS_MAX: usize = 64;
 
-/// The label of all further queues. A queue of this name is one of them.
+/// The label shared by all other queues, including any queue that has this name.
 pub const OTHER_LABEL: &str = crate::activity::OTHER;
 
-/// A census lasts this many times as long as it took, so counting uses under 1 % of the store's time.
+/// The ratio of a census's lifetime to the time it took, so that counting uses under 1 % of the
+/// store's time.
 const LIFETIME_PER_COST: u32 = 150;
 
-/// A cheaper census still lasts this long, because each one costs two commits.
+/// The minimum lifetime of a census, because even a fast one costs two commits.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
 
-/// A costlier census still ends after this long, so that problems show within a minute.
+/// The usual cap on a census's lifetime, so that problems show within a minute.
 const LIFETIME_PROMPT: Duration = Duration::from_secs(20);
 
-/// Even for that, counting uses at most 4 % of the store's time.
+/// The lowest ratio of lifetime to cost. It overrides [`LIFETIME_PROMPT`], so that counting uses at
+/// most 4 % of the store's time.
 const LIFETIME_PER_COST_MIN: u32 = 25;
 
-/// Older counts would be of little use to an alert or an autoscaler.
+/// The maximum lifetime of a census. Older counts are of little use to an alert or an autoscaler.
 const LIFETIME_MAX: Duration = Duration::from_secs(120);
 
-/// How long others wait for a counter before they assume that it has died.
+/// How long other nodes wait for the counting node before they assume that it has died.
 pub const CLAIM_MS: u64 = 10_000;
 
 /// Once a census has been expired for this long, a caller waits for the next one.
 const OUTDATED_MS: u64 = 5_000;
 
-/// An unwatched mesh counts once a minute. A census that expired twice as long ago is from before a downtime.
+/// A census that expired this long ago predates a downtime, because even an unmonitored mesh counts
+/// once a minute.
 pub const ABANDONED_MS: u64 = 120_000;
 
-/// How many counts in a row the changes through one node can force.
+/// The number of consecutive counts that changes made through one node can force.
 pub const FORCED_BURST: u64 = 10;
 
-/// After such a burst, a node forces one count in this many lifetimes of a census.
+/// Once [`FORCED_BURST`] is used up, a node forces at most one count per this many census
+/// lifetimes.
 const FORCED_EVERY: u64 = 5;
 
-/// Behind a snapshot of this age, a scan may step over far more index entries than it returns jobs.
+/// The age at which a database snapshot makes counting costly: a scan may skip far more index
+/// entries than it returns jobs.
 const SNAPSHOT_COSTLY_MS: u64 = 10_000;
 
-/// One count of the store, as the shared row holds it.
+/// The result of counting the store's jobs, as saved in the shared row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Census {
     /// When the count began, by the store's wall clock.
@@ -81,8 +86,8 @@ pub struct Census {
     /// The jobs that hold up their serial keys, each with the time when that was first seen.
     #[serde(default)]
     pub blockers: Vec<(JobId, u64)>,
-    /// Since when each queue has had due jobs that no item explains. It is `None` if the counter was an
-    /// older node, which does not look for stuck work.
+    /// For each queue, when its unexplained backlog of due jobs was first seen. `None` if the
+    /// counting node is of an older version, which does not check for stuck work.
     pub backlogs: Option<BTreeMap<QueueName, u64>>,
     /// The size of the store.
     pub size_bytes: Option<u64>,
@@ -90,7 +95,8 @@ pub struct Census {
     pub oldest_snapshot_ms: Option<u64>,
     /// The due jobs by handler and queue. An older node does not count them.
     pub due: Option<Table<u64>>,
-    /// When each item of the counter's overview was first seen. Each census hands these on to the next.
+    /// When each attention item was first seen. Each census inherits these times from the previous
+    /// one.
     #[serde(default)]
     pub onsets: BTreeMap<String, u64>,
 }
@@ -103,8 +109,11 @@ fn rank(row: &QueueOverview) -> Reverse<(bool, u64, u64, bool)> {
     Reverse((is_paused && due > 0, due, scheduled + running + retrying + dead, is_used))
 }
 
-/// Chooses the labels among `ranked`. A queue loses its label only to a paused queue with a backlog,
-/// which alerts and autoscalers must tell apart, or if it is idle and a busy queue needs one.
+/// Chooses which queues in `ranked` get a metrics label.
+///
+/// A queue keeps its label, with two exceptions. Paused queues with a backlog take precedence,
+/// because alerts and autoscalers must distinguish them. An idle queue loses its label to a busy
+/// one.
 fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
     let is_idle = |row: &QueueOverview| rank(row) == Reverse(Default::default());
     let mut rows: Vec<_> = ranked.iter().filter(|row| row.queue.as_str() != OTHER_LABEL).collect();
@@ -117,7 +126,7 @@ fn labels(ranked: &[QueueOverview], previous: &[QueueName]) -> Vec<QueueName> {
 }
 
 impl Census {
-    /// Prepares the findings of a count that `took` this long for sharing.
+    /// Creates a census from the findings of a count. `took` is the duration of the count.
     pub fn new(findings: Findings, took: Duration, previous_labels: &[QueueName]) -> Self {
         let Findings { counted_ms, mut queues, totals, attention, cost_max, .. } = findings;
         let has_old_snapshot = findings.oldest_snapshot_ms >= Some(SNAPSHOT_COSTLY_MS);
@@ -153,7 +162,7 @@ impl Census {
         }
     }
 
-    /// Returns the backlog as an addition to the history, unless the count is outdated.
+    /// Returns the backlog as a delta for the history, unless the census is outdated.
     pub(super) fn backlog(&self, now_ms: u64) -> Option<Rollup> {
         let mut rollup = Rollup::default();
         (rollup.at_ms, rollup.is_counted) = (now_ms, true);
@@ -170,9 +179,11 @@ impl Census {
         now_ms >= self.expires_ms.saturating_add(OUTDATED_MS)
     }
 
-    /// Returns `true` if this census should replace `held`. A slow counter may have overwritten a
-    /// newer census, but one from the future means that the clock was set back. An older node's census
-    /// would make the items about stuck work vanish.
+    /// Returns `true` if this census should replace `held`.
+    ///
+    /// An earlier census is ignored, because a slow node may have written it over a newer one. The
+    /// exception is if `held` is dated in the future, which means that the clock was set back. A
+    /// census from an older version is also ignored if it would drop the items about stuck work.
     pub fn replaces(&self, held: &Self, now_ms: u64) -> bool {
         (self.backlogs.is_some() || held.backlogs.is_none())
             && (self.counted_ms >= held.counted_ms || held.counted_ms > now_ms)
@@ -184,18 +195,19 @@ pub fn claim(row: &CensusRow, census: Option<&Census>) -> Option<ClaimCensus> {
     let CensusRow { now_ms, version, claimed_until_ms, .. } = *row;
     let until_ms = now_ms + CLAIM_MS;
     let is_valid = census.is_some_and(|it| (it.counted_ms..it.expires_ms).contains(&now_ms));
-    // A claim that ends later than a new one would was made before the clock was set back.
+    // Ignore a claim that would outlast a new one: it was made before the clock was set back.
     let is_claimed = now_ms < claimed_until_ms && claimed_until_ms <= until_ms;
     (!is_valid && !is_claimed).then_some(ClaimCensus { version, claimed_until_ms, until_ms })
 }
 
-/// Limits the counts that changes force, because a program may cancel jobs or set limits all the time.
+/// Rate-limits the counts that are forced by changes, because a program may cancel jobs or set
+/// limits continually.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForcedCounts {
     /// The part of the burst that is used up. It is kept in counts and not in time, because every
     /// census has a different lifetime.
     spent: u64,
-    /// When the wait for the next count of the burst began.
+    /// The start of the current refill interval.
     since_ms: u64,
 }
 

@@ -56,7 +56,8 @@ pub struct Overview {
     pub unreadable_actors: u64,
     /// The nodes that hold a lease or have recently stopped responding, by name.
     pub nodes: Vec<NodeOverview>,
-    /// What linking would gain, if some nodes share only the store. Its wording may change.
+    /// Advice on the benefits of linking, if some nodes share only the store. Its wording may
+    /// change.
     pub link_advice: Option<String>,
     /// The health of the store.
     pub store: StoreOverview,
@@ -82,21 +83,22 @@ impl Overview {
 pub struct Viewpoint {
     /// The node, if there is one.
     pub node: Option<NodeId>,
-    /// The states of the members that it knows, with their generations if it has them. Unlinked nodes
-    /// are omitted, because gossip is wrong about them.
+    /// The state of each known member, with its generation if available. Unlinked nodes are
+    /// omitted, because gossip is wrong about them.
     pub members: BTreeMap<NodeId, (MemberState, Option<Generation>)>,
-    /// For how long its lease renewals have gone unanswered, which dates an outage that nobody watched.
+    /// How long the node's lease renewals have gone unanswered. This dates an outage that began
+    /// while no overview was requested.
     pub unanswered_ms: u64,
 }
 
-/// The latest that a node has read from the store.
+/// The data that a node most recently read from the store.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The store's wall-clock time.
     pub now_ms: u64,
     /// The newest census.
     pub census: Option<Arc<Census>>,
-    /// The counts that changes through this node have forced.
+    /// The rate limiter for counts forced by changes made through this node.
     pub forced: ForcedCounts,
     /// The paused queues, with the times at which they were paused.
     pub paused: Vec<(QueueName, u64)>,
@@ -135,8 +137,9 @@ fn nodes(facts: &Facts, view: &Viewpoint) -> Vec<NodeOverview> {
         links: it.links.filter(|_| it.state != NodeState::Unreachable),
         unlinked: linking::unlinked(it, all),
     });
-    // A crashed node's lease is gone within seconds, before an operator would have seen it.
-    // Gossip does not know of a shutdown behind a partition, nor the store of one during an outage.
+    // List crashed nodes too, because their leases vanish before an operator would notice. Both
+    // sources must agree on a crash: gossip misses a shutdown behind a partition, and the store
+    // misses one during an outage.
     let has_left = |node| matches!(view.members.get(node), Some((MemberState::Left, _)));
     let crashed = facts.crashed.iter().filter(|node| !has_left(*node));
     let dead = crashed.map(|node| NodeOverview {

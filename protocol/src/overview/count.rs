@@ -23,15 +23,15 @@ use crate::store::mesh_limits::LimitScope;
 /// The depth to which every range is read first.
 const FIRST_DEPTH: usize = 16;
 
-/// The most lookups of [`Part::Fronts`] in a census, and in one request.
+/// The maximum number of [`Part::Fronts`] lookups, both per census and per request.
 const FRONTS_MAX: usize = 2 * LANES_MAX;
 
 /// How much a census may read.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
-    /// The most jobs that are read of one range, and by one request.
+    /// The maximum number of jobs read from one range, and by one request.
     pub range: usize,
-    /// The most jobs that are read of all ranges, apart from the first few of each.
+    /// The maximum number of jobs read from all ranges, not counting the first few of each.
     pub total: usize,
     /// The size of the sample that estimates larger ranges.
     pub samples: usize,
@@ -53,12 +53,12 @@ fn range_of(part: Part, lane: i64) -> RangeId {
     (part, part.has_lanes().then_some(lane))
 }
 
-/// What a census found.
+/// The results of a census.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
     /// When the count began, by the store's wall clock.
     pub counted_ms: u64,
-    /// All queues that the store knows, by name. They have no rates of attempts yet.
+    /// All queues in the store, sorted by name. Their attempt rates are filled in later.
     pub queues: Vec<QueueOverview>,
     /// The sum of all queues.
     pub totals: Workload,
@@ -150,7 +150,7 @@ impl Count {
             for part in [Part::Queued, Part::Overdue, Part::Parked, Part::Distant, Part::Later] {
                 self.plan(part, &self.open_lanes(part), depth, range);
             }
-            // These two serve all queues, so they are not cut short in favour of a single lane.
+            // These two ranges span all queues, so read them to the full depth in the first round.
             for part in [Part::Held, Part::Dead].into_iter().filter(|_| previous == 0) {
                 let by_tenant = self.by_tenant && part == Part::Held;
                 self.round.push_back(ScanJobs { part, lanes: Vec::new(), max: range, by_tenant });
@@ -226,7 +226,7 @@ impl Count {
         accepted_ms.abs_diff(self.basis.now_ms) < RATE_WINDOW_MS
     }
 
-    /// Records the queues and times of the newest jobs that were found in `cells`.
+    /// Records the queues and acceptance times of the recent jobs sampled from `cells`.
     pub fn arrived(&mut self, cells: &Cells, found: Vec<(u64, (QueueName, u64))>) {
         self.lookups += cells.len() / 4;
         for (seq, (queue, accepted_ms)) in found {

@@ -107,7 +107,7 @@ pub struct NodeOverview {
     pub version: Option<String>,
     /// How many jobs the node can run at once.
     pub slots: u32,
-    /// How many jobs it is running.
+    /// How many jobs the node is running.
     pub running: u32,
     /// Successful attempts per second during the last minute.
     pub succeeded_per_s: f64,
@@ -119,10 +119,10 @@ pub struct NodeOverview {
     pub last_error: Option<String>,
     /// The time of the report, in milliseconds since the Unix epoch.
     pub reported_ms: Option<u64>,
-    /// The number of nodes that it is linked to, which means that they reach each other directly. It
-    /// is `None` if the node has not reported that.
+    /// The number of peers that this node is linked to (reaches directly), or `None` if it has not
+    /// reported that.
     pub links: Option<u32>,
-    /// The live nodes with which it shares only the store: the first 32 by name.
+    /// The first 32 live nodes, by name, with which this node shares only the store.
     pub unlinked: Vec<NodeId>,
 }
 
@@ -134,7 +134,7 @@ pub struct StoreOverview {
     pub kind: Option<&'static str>,
     /// Whether the latest requests succeeded.
     pub ok: bool,
-    /// Why they did not.
+    /// The error of the latest request, if it failed.
     pub error: Option<String>,
     /// How long the latest small read took, including its wait behind other requests. It is `None`
     /// while there is an error.

@@ -14,7 +14,7 @@ use crate::store::gates::{Names, Rules};
 use crate::store::mesh_limits::{Limit, LimitScope, LimitTarget, SetLimit};
 use crate::store::queues::{HandlerQueue, unless_default};
 
-/// A rate holds jobs back if it needs this long to admit those that are waiting.
+/// A rate limit is reported if it needs at least this long to admit the waiting jobs.
 const RATE_DELAY_MS: u128 = 10_000;
 
 /// The jobs of one limit key, tenant, queue or handler.
@@ -26,10 +26,10 @@ struct Gate {
 }
 
 impl Gate {
-    /// Describes the part of `limit` that the waiting jobs are held back by, if any.
+    /// Describes the concurrency or rate of `limit`, if either blocks the waiting jobs.
     fn reached(&self, limit: Limit) -> Option<String> {
         let (running, waiting) = (self.running.certain_jobs(), self.waiting.certain_jobs());
-        // Claimed and parked jobs prove nothing: they remain while other jobs fill all slots.
+        // Count only running jobs. Claimed and parked jobs may just be waiting for a free slot.
         let is_full = |max: &u32| waiting > 0 && running >= u64::from(*max);
         if let Some(max) = limit.concurrency.filter(is_full) {
             return Some(format!("{} at a time", counted(max.into(), false, "job")));
@@ -44,7 +44,7 @@ impl Gate {
     }
 }
 
-/// Collects the tallies of a census.
+/// Finds the blockers of waiting jobs in the tallies of a census.
 pub(super) struct Holds<'a> {
     rules: Rules,
     sets: &'a [HandlerSet],
@@ -132,7 +132,7 @@ impl<'a> Holds<'a> {
 
     fn unserved(&self) -> Vec<(u64, Attention)> {
         let mut items = Vec::new();
-        // Without any node, one item says so for all jobs.
+        // If there are no nodes at all, the `NoNodes` item covers every job.
         for (&(handler, queue), (sum, has_due)) in
             self.unserved.iter().filter(|_| !self.sets.is_empty())
         {

@@ -12,8 +12,8 @@ fn is_live(node: &NodeStatus) -> bool {
     node.state != NodeState::Unreachable
 }
 
-/// Returns the live nodes that `node` is not linked to. A report lags behind arrivals and departures,
-/// so that of either side counts.
+/// Returns the live nodes that `node` is not linked to. Reports lag behind joins and departures, so
+/// a pair counts as unlinked if either node reports that.
 pub fn unlinked(node: &NodeStatus, all: &[NodeStatus]) -> Vec<NodeId> {
     let names = |one: &NodeStatus, other: &NodeStatus| one.unlinked.contains(&other.node);
     let live = all.iter().filter(|it| is_live(node) && is_live(it));

@@ -1,9 +1,9 @@
 //! Chooses the jobs from which numbers are estimated.
 //!
-//! The sequence numbers are cut into cells, and one job of each cell stands for the whole cell. The
-//! estimate is unbiased however the cells are cut. It is most precise where they are small, so they
-//! are smallest where the jobs of interest are known to be: a backlog of 30,000 among 10,000,000
-//! jobs gets hundreds of samples instead of a dozen.
+//! The jobs' sequence numbers are divided into cells, and one sampled job represents each cell. The
+//! estimate is unbiased for any division, but small cells are more precise. Cells are therefore
+//! smallest where the jobs of interest are known to be: a backlog of 30,000 among 10,000,000 jobs
+//! gets hundreds of samples instead of a dozen.
 //!
 //! Cells are aligned powers of two, and a cell always yields the same job. Consecutive counts
 //! therefore read mostly the same rows, which stay cached, and their estimates do not jitter.
@@ -14,7 +14,8 @@ use std::ops::RangeInclusive;
 /// The period over which the rate of new jobs is averaged, like the rates that nodes report.
 pub const RATE_WINDOW_MS: u64 = 60_000;
 
-/// More spans than this are merged into one, because each would get too few cells.
+/// The maximum number of separate spans. Beyond it, all spans are merged into one, because each
+/// would get too few cells.
 const SPANS_MAX: usize = 16;
 
 /// Sequence numbers to read, each with the number of jobs that it stands for.
@@ -53,20 +54,21 @@ pub fn cells(all: &RangeInclusive<u64>, spans: &[RangeInclusive<u64>], max: usiz
     heap.into_iter().map(cell).collect()
 }
 
-/// Hashes a cell, so that the sample does not fall into step with a pattern in the jobs.
+/// Hashes a cell, so that the sample does not correlate with a periodic pattern in the jobs.
 fn scatter(cell: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&cell.to_le_bytes())
 }
 
-/// Returns sequence numbers at growing distances from the newest, and the oldest. Their times
-/// reveal how far back the last minute's jobs reach.
+/// Returns sequence numbers at growing distances from the newest job, ending with the oldest job.
+/// Their acceptance times show where the last minute's jobs begin.
 pub fn landmarks(all: &RangeInclusive<u64>) -> Vec<u64> {
     let distances = std::iter::successors(Some(0_u64), |it| it.checked_add(1 + it / 4));
     let seqs = distances.map_while(|distance| all.end().checked_sub(distance));
     seqs.take_while(|seq| seq > all.start()).chain([*all.start()]).collect()
 }
 
-/// Returns a range with all recent jobs, given the oldest of the [`landmarks`] that is recent.
+/// Returns a range that contains all recent jobs. `oldest_recent` is the oldest of the
+/// [`landmarks`] that still counts as recent.
 pub fn recent(all: &RangeInclusive<u64>, oldest_recent: u64) -> RangeInclusive<u64> {
     let before = landmarks(all).into_iter().find(|seq| *seq < oldest_recent);
     before.unwrap_or(oldest_recent)..=*all.end()

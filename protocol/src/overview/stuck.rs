@@ -1,7 +1,8 @@
-//! Finds the jobs that keep failing, wait for an operator, or are behind a serial key that stands still.
+//! Finds the jobs that keep failing, wait for an operator, or are queued behind a stalled serial
+//! key.
 //!
-//! [`requests`] lists suspects from the fronts of the indexes. A few of each lane are then read closely, so
-//! the cost depends neither on the number of stuck jobs nor on that of sleeping flows.
+//! [`requests`] lists suspects from the front of each index. Only a few per lane are then read in
+//! full, so the cost is independent of the number of stuck jobs and sleeping flows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub fn requests(budget: Budget, lanes: &[Lane]) -> Vec<FindStuck> {
     (0..lanes.len().div_ceil(LANES_MAX).max(1)).map(request).collect()
 }
 
-/// Returns up to `max` of `jobs`, with the first of every lane before the second of any.
+/// Returns up to `max` of `jobs`, taken round-robin from their lanes.
 fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId> {
     let (mut turns, mut ranked) = (BTreeMap::<i64, usize>::new(), Vec::new());
     for it in jobs {
@@ -49,8 +50,8 @@ fn evenly<'a>(jobs: impl Iterator<Item = &'a Suspect>, max: usize) -> Vec<JobId>
     ranked.into_iter().take(max).map(|(_, job)| job).collect()
 }
 
-/// Chooses the jobs for [`add_failing`]: in each lane the one with the most attempts, and the oldest of
-/// those with the fewest, whose failures may use none.
+/// Chooses up to two jobs per lane for [`add_failing`]: the job with the most attempts, and the
+/// oldest job with the fewest. The latter matters because some failures do not use up an attempt.
 pub fn failing(suspects: &[Suspect]) -> Vec<JobId> {
     let mut lanes = BTreeMap::<i64, Vec<&Suspect>>::new();
     for it in suspects.iter().filter(|it| !it.is_behind && it.stop.is_none() && it.error.is_none())
@@ -85,14 +86,15 @@ pub fn behind(suspects: &[Suspect]) -> Vec<JobId> {
     evenly(suspects.iter().filter(|it| it.is_behind && keys.insert(it.key.clone())), KEYS_READ_MAX)
 }
 
-/// Returns the jobs for [`add_blocking`], given what the jobs [`behind`] them wait for.
+/// Returns the first job of each serial key, for [`add_blocking`]. `waits` lists the reasons why
+/// the jobs chosen by [`behind`] are waiting.
 pub fn fronts(waits: Vec<(JobId, Vec<Wait>)>) -> Vec<JobId> {
     let front = |wait: Wait| if let Wait::SerialKey { job } = wait { Some(job) } else { None };
     let fronts: BTreeSet<_> = waits.into_iter().flat_map(|it| it.1).filter_map(front).collect();
     fronts.into_iter().collect()
 }
 
-/// Adds an item, unless its handler and queue have one of that kind.
+/// Adds an item, unless one with the same kind, handler and queue already exists.
 fn add(findings: &mut Findings, item: Attention) {
     let is_same = |it: &Attention| {
         it.kind == item.kind && it.handler == item.handler && it.queue == item.queue
@@ -106,7 +108,7 @@ fn add(findings: &mut Findings, item: Attention) {
 pub fn add_failing(findings: &mut Findings, record: &JobRecord) {
     let JobRecord { summary: job, spec, errors, .. } = record;
     findings.cost_max += Duration::from_micros(500);
-    // A flow that has got further keeps its earlier errors.
+    // A flow keeps its old errors after it makes progress, so check that the last one is current.
     let Some(last) = errors.last().filter(|it| job.error.as_ref() == Some(&it.error)) else {
         return;
     };
@@ -177,8 +179,10 @@ pub fn add_stopped(findings: &mut Findings, record: &JobRecord, stop: Stop) {
     }
 }
 
-/// Keeps the items of [`add_blocking`] only for jobs that have long been among the `previous` blockers, and
-/// returns the current ones. The front of a busy key may always be a waiting flow, but never the same one.
+/// Drops the items from [`add_blocking`] unless `previous` shows that the same job has been
+/// blocking for [`BLOCKER_SEEN_MS`]. Returns the current blockers.
+///
+/// A busy serial key may always have a waiting flow at its front, but a different flow each time.
 pub fn confirm_blockers(findings: &mut Findings, previous: &[(JobId, u64)]) -> Vec<(JobId, u64)> {
     let (now_ms, mut blockers) = (findings.counted_ms, Vec::new());
     findings.attention.retain(|item| {
@@ -190,7 +194,8 @@ pub fn confirm_blockers(findings: &mut Findings, previous: &[(JobId, u64)]) -> V
     blockers
 }
 
-/// Reports the first job of a serial key, unless it runs or soon will. Others have long waited for it.
+/// Reports `front`, the first job of a serial key whose later jobs have waited a long time. Does
+/// nothing if the job is running or about to run.
 pub fn add_blocking(findings: &mut Findings, front: FoundJob) {
     let FoundJob { id, queue, handler, status, halted, due_ms, .. } = front;
     findings.cost_max += Duration::from_micros(200);

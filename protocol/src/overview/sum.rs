@@ -7,7 +7,7 @@ pub(super) enum Evidence {
     Exact,
     /// The beginning of a range that has more jobs.
     Partial,
-    /// One sampled job of such a range, which stands for this many.
+    /// One sampled job from an incomplete range, which represents its whole cell.
     Sampled,
 }
 
@@ -34,8 +34,9 @@ impl Sum {
         self.exact + self.partial.max(self.sampled)
     }
 
-    /// Like [`jobs`](Self::jobs), but ignores a few hits. Among thousands of limit keys, the one
-    /// that happens to be sampled would otherwise appear to have the largest backlog.
+    /// Like [`jobs`](Self::jobs), but does not extrapolate from only a few sampled jobs. Among
+    /// thousands of limit keys, the one that happens to be sampled would otherwise appear to have
+    /// the largest backlog.
     pub(super) fn certain_jobs(self) -> u64 {
         if self.hits >= 8 { self.jobs() } else { self.exact + self.partial + u64::from(self.hits) }
     }

@@ -19,7 +19,7 @@ pub(super) fn counted(n: u64, is_estimate: bool, noun: &str) -> String {
     format!("{} {noun}{}", number(n, is_estimate), if n == 1 { "" } else { "s" })
 }
 
-/// Writes a span of time in the largest unit of which it has at least two.
+/// Formats a duration in the largest unit that gives a value of at least 2.
 pub(super) fn span(ms: u64) -> String {
     let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute")];
     let (unit, name) =

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::store::JobQuery;
 
-/// The value that stands for a hidden one.
+/// The placeholder for a hidden value.
 pub const REDACTED: &str = "[redacted]";
 
 /// A kind of users' data.
@@ -20,7 +20,8 @@ pub enum Part {
     Output,
 }
 
-/// Receives the *owner* of a value, which is the handler or actor that it came from, if that is known.
+/// A rule that edits a value in place. Its first argument is the value's *owner*, if known: the
+/// handler or actor that the value came from.
 type Rule = Box<dyn Fn(Option<&str>, Part, &mut Value) + Send + Sync>;
 
 /// The rules of a server, which are applied in order.
@@ -52,12 +53,14 @@ impl Redaction {
         !self.0.is_empty()
     }
 
-    /// Returns `true` unless the field `name` of this part is shown for every handler and value.
+    /// Returns `true` if the rules might hide the field `name` of this part for some handler or
+    /// value.
     pub fn may_hide(&self, part: Part, name: &str) -> bool {
         self.edit(None, part, &mut json!({ name: "" }))
     }
 
-    /// Limits a search to the data that is shown, because its matches would reveal the rest piece by piece.
+    /// Restricts a search to visible data, because searching hidden data would reveal it piece by
+    /// piece.
     ///
     /// # Errors
     /// Returns the name of a condition that cannot be allowed.

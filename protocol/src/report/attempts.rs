@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{AttemptCounts, LastError, REPORT_ERROR_BYTES_MAX};
 use crate::id::{HandlerName, QueueName};
 
-/// The most queues that are counted separately between two reports. The table starts empty each
-/// time, so a queue that is no longer used does not keep its place.
+/// The maximum number of queues that are counted separately between two reports. The table starts
+/// empty each time, so an unused queue does not keep its entry.
 const QUEUES_MAX: usize = 1_024;
 
 /// The attempts that have finished since the [`Reporter`](super::Reporter) last took them.

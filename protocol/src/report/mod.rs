@@ -20,7 +20,8 @@ use crate::survey::JobScope;
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// The period over which rates are averaged.
 pub const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// How long a queue counts as moving after a run has ended. With the report's delay, that is under a minute.
+/// How long a queue counts as making progress after a run has ended. Even with the reporting delay,
+/// this stays under a minute.
 pub const MOVING_WINDOW: Duration = Duration::from_secs(45);
 /// The most queues that a report names. This and the next four limits keep it below about 25 KiB.
 pub const REPORT_QUEUES_MAX: usize = 64;
@@ -33,7 +34,7 @@ pub const REPORT_UNLINKED_MAX: usize = 32;
 /// The length to which a report truncates an error, in bytes.
 pub const REPORT_ERROR_BYTES_MAX: usize = 300;
 
-/// What a node publishes about itself. It is stored as JSON.
+/// The status that a node publishes about itself, stored as JSON.
 ///
 /// Nodes of different versions read each other's reports, so every field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +46,7 @@ pub struct NodeReport {
     pub lease_term_ms: u64,
     /// The number of jobs that are running.
     pub running: u32,
-    /// The period that the counts cover. It is zero if they are all zero.
+    /// The period that the counts cover, or zero if all counts are zero.
     pub window_ms: u64,
     /// The attempts of all queues.
     pub total: AttemptCounts,
@@ -63,7 +64,7 @@ pub struct NodeReport {
     pub last_error: Option<LastError>,
     /// The number of nodes that this one is linked to. Older versions do not report it.
     pub links: Option<u32>,
-    /// The live nodes that it is not linked to, by name.
+    /// The live nodes that this node is not linked to, sorted by name.
     pub unlinked: Vec<NodeId>,
 }
 

@@ -20,19 +20,19 @@ const FIRST_REPORTS_EVERY: Duration = Duration::from_secs(1);
 /// The state of a node at one moment.
 #[derive(Debug, Default)]
 pub struct Observed {
-    /// The generation of its lease.
+    /// The generation of the node's lease.
     pub generation: Generation,
     /// The attempts that have finished since the previous observation.
     pub attempts: Attempts,
     /// The number of jobs that are running.
     pub running: u32,
-    /// The jobs that it leaves to its peers.
+    /// The jobs that the node leaves to its peers.
     pub quarantined: Vec<JobScope>,
-    /// The jobs that its claims skip.
+    /// The jobs that the node's claims skip.
     pub exclusions: Vec<Exclusion>,
-    /// The number of nodes that it is linked to.
+    /// The number of linked peers.
     pub links: u32,
-    /// The live nodes that it is not linked to.
+    /// The live peers that are unlinked.
     pub unlinked: Vec<NodeId>,
 }
 
@@ -49,7 +49,7 @@ pub struct Reporter {
     /// The periods between observations, each with its beginning, oldest first.
     periods: VecDeque<(Instant, Attempts)>,
     last_error: Option<LastError>,
-    /// What the store is known to have.
+    /// The report that is known to be in the store, and its generation.
     stored: Option<(Generation, NodeReport)>,
 }
 
@@ -83,7 +83,7 @@ impl Reporter {
         } = observed;
         self.last_error = attempts.last_error.take().or(self.last_error.take());
         self.periods.push_back((std::mem::replace(&mut self.observed, now), attempts));
-        // Half of the shortest period is tolerated, because timers fire late.
+        // Allow half of the shortest period as slack, because timers fire late.
         let oldest = now - (RATE_WINDOW + FIRST_REPORTS_EVERY / 2);
         while self.periods.len() > 1 && self.periods[0].0 < oldest {
             self.periods.pop_front();
@@ -93,7 +93,8 @@ impl Reporter {
             total.add(attempts.total);
         }
         let has_rates = total.sum() > 0;
-        // A few attempts in a node's first milliseconds do not make a high rate.
+        // Use a minimum window, so that a few attempts just after startup do not show as a high
+        // rate.
         let window = now.saturating_since(self.periods[0].0).max(FIRST_REPORTS_EVERY);
         quarantined.truncate(REPORT_QUARANTINES_MAX);
         exclusions.truncate(REPORT_EXCLUSIONS_MAX);

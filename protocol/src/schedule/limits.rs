@@ -5,21 +5,22 @@ use std::time::Duration;
 /// A tick that is at most this old is on time, and is enqueued under every catch-up policy.
 pub const GRACE: Duration = Duration::from_secs(30);
 
-/// A cursor that is further in the future than this was written while the clock was wrong, and is
-/// reset. After a smaller step back, a schedule waits for the clock, so that no tick repeats.
+/// The furthest that a cursor may be in the future. A later cursor was written while the clock was
+/// wrong, and is reset. If the clock was set back by less, the schedule waits for it, so that no
+/// tick repeats.
 pub const CLOCK_STEP_MAX: Duration = Duration::from_secs(3 * 3_600);
 
 /// The largest bound of [`CatchUp::All`](super::CatchUp::All), which limits the burst after an outage.
 pub const CATCH_UP_MAX: u32 = 1_000;
 
-/// The bound of the policy `all` if its text names none.
+/// The default bound of the catch-up policy `all`.
 pub const CATCH_UP_DEFAULT: u32 = 100;
 
-/// The most jobs that one transaction enqueues, which keeps it short.
+/// The maximum number of jobs enqueued per transaction, to keep transactions short.
 pub const TICKS_PER_STEP: usize = 32;
 
-/// No schedule is added at run time to a store that has this many. Every node reads all of them
-/// after each change.
+/// The number of stored schedules at which no more can be added at run time. Every node reads all
+/// schedules after each change.
 pub const SCHEDULES_MAX: usize = 1_000;
 
 /// The largest job that is stored with a schedule, as JSON. It is rewritten at each tick.
@@ -35,7 +36,7 @@ pub const POLL_EMPTY_EVERY: Duration = Duration::from_secs(5);
 /// new schedule is on time even if only one node can enqueue it.
 pub const POLL_MAX: Duration = Duration::from_secs(20);
 
-/// How long other nodes leave a tick to the preferred node, at least.
+/// The minimum time that other nodes wait for the preferred node to enqueue a tick.
 pub const STANDBY: Duration = Duration::from_millis(500);
 
 /// The backoff after a sweep that failed.

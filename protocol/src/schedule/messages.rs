@@ -1,4 +1,4 @@
-//! The inputs and effects of the scheduler, and what it needs from the node's program.
+//! The inputs and effects of the scheduler, and the trait through which it evaluates definitions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::store::{
     LeaseRow, ReadSchedules, Schedules, StoreError, StoreResult, SwapSchedule, Swapped,
 };
 
-/// Evaluates definitions, which takes a time zone database and the application's functions.
+/// Evaluates schedule definitions, using a time zone database and the application's functions.
 pub trait Program {
     /// The ticks of a definition.
     type Timetable: Timetable;
@@ -63,7 +63,7 @@ pub enum Effect {
     Warn(Warning),
 }
 
-/// Something that the operator should know.
+/// A warning to log for the operator.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Warning {
@@ -73,6 +73,6 @@ pub enum Warning {
     Skipped { name: String, first_ms: u64, last_ms: u64, catch_up: CatchUp },
     /// The clock was set back by hours, so the cursor was reset from `last_ms`.
     Rewound { name: String, last_ms: u64 },
-    /// The first of the sweeps that fail in a row has failed.
+    /// A sweep has failed. Only the first of consecutive failures is reported.
     Failed(StoreError),
 }

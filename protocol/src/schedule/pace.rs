@@ -23,7 +23,7 @@ impl Pace {
         })
     }
 
-    /// Returns the time until this node's next turn to check for changed schedules.
+    /// Returns the time until this node next polls for changed schedules.
     pub fn next_poll(self, now_ms: u64, has_schedules: bool) -> Duration {
         let every = if has_schedules { POLL_EVERY } else { POLL_EMPTY_EVERY };
         let round = (every * self.nodes).min(POLL_MAX);

@@ -24,7 +24,7 @@ pub enum ScheduleSource {
     Added,
 }
 
-/// What a schedule enqueues, and when.
+/// The definition of a schedule: its job and its timing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     /// The name of the schedule.
@@ -81,16 +81,16 @@ impl Run {
 /// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Its job is stored.
+    /// The run's job was stored.
     Enqueued,
-    /// Nothing is stored, because this unfinished job has the unique key.
+    /// No job was stored, because the contained unfinished job has the same unique key.
     Duplicate(JobId),
-    /// Its job could not be created.
+    /// The run's job could not be created.
     Invalid,
 }
 
-/// Returns the edit that replaces the version `expected` with `record`, or removes the row, and that
-/// inserts `jobs`.
+/// Builds a swap that replaces the row at version `expected` with `record`, and inserts `jobs`. If
+/// `record` is `None`, the swap removes the row.
 pub fn edit(
     key: String,
     expected: Option<i64>,
@@ -108,9 +108,9 @@ pub fn edit(
 /// A schedule as the store keeps it, in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// What is enqueued, and when.
+    /// The schedule's job and timing.
     pub definition: Definition,
-    /// One of the nodes that declare the definition. If it stops, another of them takes its place.
+    /// One of the nodes that declare the definition. If it stops, another of them takes over.
     pub declarer: Option<NodeId>,
     /// All ticks up to this time have been enqueued or skipped.
     pub cursor_ms: u64,
@@ -122,19 +122,19 @@ pub struct Record {
     pub last_run: Option<Run>,
     /// The most recent tick that was skipped.
     pub last_skipped_ms: Option<u64>,
-    /// The latest run, if it stored nothing, with the job that had its unique key. Nodes of earlier
-    /// releases ignore and drop this field.
+    /// If the latest run was a duplicate, its time and the existing job with the same unique key.
+    /// Nodes of earlier releases ignore and drop this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate: Option<Run>,
 }
 
 impl Record {
-    /// Returns the record of a row, unless a later release or a person has made it unreadable.
+    /// Decodes a row. Returns `None` if a later release or a manual edit has made it unreadable.
     pub fn decode(row: &ScheduleRow) -> Option<Self> {
         serde_json::from_str(&row.record).ok()
     }
 
-    /// Creates a schedule, or redefines `stored`. A new timetable has no ticks in the past.
+    /// Creates a schedule, or redefines `stored`. Past ticks of a new timetable are never enqueued.
     pub fn define(stored: Option<&Self>, definition: &Definition, now_ms: u64) -> Self {
         let definition = definition.clone();
         let Some(stored) = stored else {
@@ -158,9 +158,9 @@ impl Record {
 
     /// Returns the record that the node `me` has to write because it declares `definition`, if any.
     ///
-    /// `is_new` means that the node has not applied the declaration since it started or reloaded.
-    /// A new declaration replaces a different one, whose nodes then stand by for as long as the
-    /// new declarer is live.
+    /// `is_new` means that the node has not applied the declaration since it started or reloaded. A
+    /// new declaration replaces a conflicting one. Nodes with the old declaration then stand by
+    /// while the new declarer is live.
     pub fn declare(
         stored: Option<&Self>,
         definition: &Definition,
@@ -177,8 +177,8 @@ impl Record {
         (!stays).then(|| Self { declarer, ..Self::define(stored, definition, now_ms) })
     }
 
-    /// Returns `true` if a live node declares the schedule. Only its declaration can then replace
-    /// or remove it.
+    /// Returns `true` if a live node declares the schedule. It can then be replaced or removed only
+    /// by changing the declaration.
     pub fn is_declared(&self, is_live: impl Fn(&NodeId) -> bool) -> bool {
         self.declarer.as_ref().is_some_and(is_live)
     }
@@ -214,7 +214,7 @@ impl Record {
         runs
     }
 
-    /// Records the outcome of the trigger, or of a tick, to which the cursor then moves.
+    /// Records the outcome of a trigger or tick. For a tick, also advances the cursor.
     pub fn settle(&mut self, run: Run, fate: Fate) {
         if self.trigger.take_if(|trigger| *trigger == run).is_none() {
             self.cursor_ms = run.at_ms;

@@ -1,9 +1,9 @@
 //! The state machine that enqueues the jobs of schedules. Every node runs one, and none is a leader.
 //!
-//! It caches all schedules, and wakes for its turn to poll, for a tick, or on request. Each wake is
-//! one *sweep*: it reads what is due or has been edited, applies the node's declarations, and swaps
-//! each due schedule. A swap from a stale cache fails, so a pause or a removal takes effect on all
-//! nodes with its commit.
+//! The scheduler caches all schedules, and wakes to poll, for a tick, or on request. Each wake-up
+//! is one *sweep*: it reads the due and edited schedules, applies the node's declarations, and
+//! swaps each due schedule. A swap from a stale cache fails, so a pause or a removal takes effect
+//! on all nodes as soon as it commits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ struct Cached<T> {
     next_ms: Option<u64>,
 }
 
-/// A swap, with what follows from its response.
+/// A pending swap, with the data needed to handle its response.
 #[derive(Debug)]
 struct Write {
     record: Record,
@@ -61,7 +61,7 @@ impl Write {
 /// The progress of a sweep.
 #[derive(Debug, Default)]
 struct Sweep {
-    /// The start of this sweep, or of the first of those that have failed in a row before it.
+    /// When this sweep started or, for a retry, when the first failed sweep started.
     began: Instant,
     /// Whether the previous sweep has failed.
     is_retry: bool,
@@ -206,7 +206,8 @@ impl<P: Program> Scheduler<P> {
                 self.remember(row.key, row.version, record);
             }
         }
-        // Gossip saves a read, but only the leases can show that a declarer is gone.
+        // Skip reading the leases if gossip knows every declarer. Otherwise, only the leases can
+        // show that a declarer is gone.
         let own = self.declared.keys().filter_map(|key| self.cached.get(key));
         let mut declarers = own.filter_map(|it| it.record.declarer.as_ref());
         if declarers.any(|node| *node != self.me && !self.members.contains(node)) {
@@ -233,8 +234,8 @@ impl<P: Program> Scheduler<P> {
         self.cached.insert(key, Cached { record, timetable, next_ms });
     }
 
-    /// Queues the edits that store this node's declarations where they have precedence, and that
-    /// withdraw former ones. `leased` names nodes that are live although gossip does not show them.
+    /// Queues edits to store this node's declarations if they take precedence, and to withdraw its
+    /// former declarations. The nodes in `leased` count as live even if gossip does not know them.
     fn declare(&mut self, leased: &BTreeSet<NodeId>) {
         let (me, now_ms) = (&self.me, self.clock.0);
         let is_live = |it: &NodeId| it == me || self.members.contains(it) || leased.contains(it);

@@ -17,7 +17,7 @@ pub trait Timetable {
     fn after(&self, unix_ms: u64) -> Option<u64>;
 }
 
-/// What a schedule does about ticks that it missed, for example because no node was running.
+/// The policy for ticks that a schedule has missed, for example because no node was running.
 ///
 /// A tick is missed if it has not been enqueued within 30 seconds. As text, a policy is `skip`,
 /// `latest`, `all:N`, or `all`, which means `all:100`.
@@ -86,7 +86,7 @@ impl TryFrom<String> for CatchUp {
     }
 }
 
-/// What one transaction does about the ticks that have passed.
+/// The past ticks that one transaction enqueues or skips.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The first and the last of the ticks that are skipped.

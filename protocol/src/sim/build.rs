@@ -15,15 +15,16 @@ use crate::sim::tally::Tally;
 use crate::sim::world::World;
 
 impl World {
-    /// A world without hosts, held to every invariant.
+    /// Creates a world without hosts, which checks every membership invariant.
     ///
     /// # Panics
-    /// When `config` is not valid.
+    /// Panics if `config` is invalid.
     pub fn new(seed: u64, config: SwimConfig, faults: Faults) -> Self {
         Self::of(seed, config, faults, invariants::all(), None)
     }
 
-    /// A world of `count` hosts, `n0` and so on, each with the first as its seed, all started.
+    /// Creates and starts `count` hosts named `n0`, `n1` and so on. All use the first host as their
+    /// seed.
     pub fn mesh(seed: u64, config: SwimConfig, faults: Faults, count: usize) -> Self {
         let mut world = Self::new(seed, config, faults);
         for i in 0..count {
@@ -33,7 +34,8 @@ impl World {
         world
     }
 
-    /// The same for thousands of hosts: no invariant is looked at, and events are counted, not kept.
+    /// Like [`mesh`](Self::mesh), but for thousands of hosts. No invariants are checked, and events
+    /// are counted instead of stored.
     pub(super) fn large(
         seed: u64,
         config: SwimConfig,
@@ -52,7 +54,7 @@ impl World {
         world
     }
 
-    /// A world of `count` hosts that run jobs, all started; see [`World::mesh`].
+    /// Like [`World::mesh`], but the hosts also run jobs.
     pub fn mesh_with_jobs(
         seed: u64,
         swim: SwimConfig,

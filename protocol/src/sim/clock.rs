@@ -6,23 +6,23 @@ use crate::time::Instant;
 
 const MILLION: u128 = 1_000_000;
 
-/// A clock that counts the time of a host, suspended or not: no two show the same, nor run at quite
-/// the same rate.
+/// A host's monotonic clock, which keeps running while the host is paused. Each host has its own
+/// offset and drift.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock {
-    /// What it shows at the world's origin.
+    /// The clock's reading when the simulation starts.
     pub(super) offset: Duration,
-    /// By how much it is fast, in microseconds a second.
+    /// How much the clock gains, in microseconds per second.
     pub(super) fast_ppm: u32,
 }
 
 impl Clock {
-    /// What it shows at `now`, a time of the world.
+    /// Returns the clock's reading at the simulation time `now`.
     pub(super) fn at(self, now: Instant) -> Instant {
         now + self.gained_by(now) + self.offset
     }
 
-    /// The first time of the world at which it shows `shown`, or a little later.
+    /// Converts the clock reading `shown` to simulation time, rounding up.
     pub(super) fn world_time(self, shown: Instant) -> Instant {
         let since = (shown - self.offset).as_micros();
         let rate = MILLION + u128::from(self.fast_ppm);

@@ -18,90 +18,95 @@ use crate::sim::tally::is_healthy;
 use crate::sim::world::World;
 use crate::time::{Instant, micros};
 
-/// Periods that all have to know all in; then it is given up.
+/// The timeout for all members to learn of each other, in protocol periods.
 const JOIN_PERIODS_MAX: u32 = 500;
-/// Periods after that until the mesh is taken to be calm: young members exchange state often.
+/// The protocol periods to wait after joining before measurements start, because new members
+/// exchange state more often.
 const SETTLE_PERIODS: u32 = 40;
-/// Longest time that a member stalls at once, or runs between two stalls, in periods.
+/// The maximum length of a stall, and of the gap between two stalls, in protocol periods.
 const STALL_PERIODS_MAX: u32 = 20;
-/// Longest time that what comes to a member lags, in periods.
+/// The maximum delay of a lagging member's incoming messages, in protocol periods.
 const LAG_PERIODS_MAX: u32 = 40;
-/// Periods from a member's leave to the start of the process that takes its place.
+/// The protocol periods between a member leaving and its new process starting.
 const RESTART_PERIODS: u32 = 10;
-/// Most members that crash.
+/// The maximum number of members that crash.
 const CRASHES_MAX: usize = 50;
-/// A partition lasts this number of suspicions.
+/// The duration of the partition, in suspicion timeouts.
 const CUT_OFF_SUSPICIONS: u32 = 10;
 
-/// A mesh, and what befalls it.
+/// The mesh to simulate, and the faults to inject.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// Members, at least 2.
+    /// The number of members, at least 2.
     pub nodes: usize,
-    /// The share of datagrams that are lost, 0 to 1. Streams are delayed by it instead.
+    /// The fraction of datagrams that are lost, from 0 to 1. On streams, loss causes delay instead.
     pub loss: f64,
-    /// The share of members whose processes stand still again and again, for up to 20 periods.
+    /// The fraction of members that stall repeatedly, for up to 20 protocol periods at a time.
     pub stalled: f64,
-    /// The share of members that now and then take in what comes up to 40 periods late, with their timers on time:
-    /// machines that are starved of processor time.
+    /// The fraction of members that are starved of CPU time. They sometimes receive messages up to
+    /// 40 protocol periods late, while their timers fire on time.
     pub lagging: f64,
-    /// The share of members that is cut off from the others at the end, 0 to 1.
+    /// The fraction of members that are partitioned from the others in the last phase, from 0 to 1.
     pub cut_off: f64,
-    /// The share of members that restart in a minute.
+    /// The fraction of members that restart per minute.
     pub churn: f64,
-    /// Periods that the mesh stands before members crash.
+    /// The length of the steady-state phase before the crashes, in protocol periods.
     pub periods: u32,
     /// The settings of each member.
     pub swim: SwimConfig,
-    /// What the detectors of members have of Lifeguard.
+    /// The Lifeguard features that the failure detectors use.
     pub parts: Parts,
 }
 
-/// What came of one run. Shares are of 1.
+/// The results of one run. Fractions range from 0 to 1.
 #[derive(Clone, Debug, Default)]
 pub struct Forecast {
-    /// From the start to the moment when all know all; `None` when that did not come to pass.
+    /// The time until every member knew every other member, or `None` if that never happened.
     pub full_membership: Option<Duration>,
-    /// The share of what members could know of each other that they do, by the time since the start.
+    /// The progress of joining: pairs of elapsed time and the average fraction of the mesh that a
+    /// member knows.
     pub joining: Vec<(Duration, f64)>,
-    /// Members that crashed.
+    /// The number of members that crashed.
     pub crashes: usize,
-    /// From each crash that was noticed to the first suspicion, in order.
+    /// For each detected crash, the time until the first suspicion. Sorted.
     pub detected: Vec<Duration>,
-    /// From each crash that all healthy members know of to the last of them, in order.
+    /// For each crash that all healthy members learned of, the time until the last one did. Sorted.
     pub disseminated: Vec<Duration>,
-    /// From a crash to each healthy member's knowledge of it, all crashes together, in order.
+    /// For each crash and each healthy member, the time until that member learned of the crash.
+    /// Sorted.
     pub heard: Vec<Duration>,
-    /// How many more there would be if all had heard of all.
+    /// The number of entries missing from `heard` because a member never learned of a crash.
     pub unheard: usize,
-    /// Deaths that somebody took for true, of members that neither crashed nor stalled.
+    /// How often a member that had neither crashed nor stalled was declared dead.
     pub false_positives: u64,
-    /// The same by members that did not stall either.
+    /// The `false_positives` in which the declaring member had not stalled either.
     pub false_positives_healthy: u64,
-    /// Bytes that a member sends in a second while the mesh stands, without the headers of IP, UDP and TCP.
+    /// The bytes that a member sends per second in the steady state, excluding IP, UDP and TCP
+    /// headers.
     pub bytes_per_s: f64,
-    /// Messages of a member in that time: datagrams, and frames of streams.
+    /// The datagrams and stream frames that a member sends per second in the steady state.
     pub messages_per_s: f64,
-    /// Bytes that a member sends until all know all.
+    /// The bytes that a member sends until the membership has converged.
     pub joining_bytes: f64,
-    /// From the end of the partition to the moment when all know all; `None` without one, or when that did not
-    /// come to pass.
+    /// The time from the end of the partition until the membership converged. `None` if there was
+    /// no partition, or if the mesh did not heal.
     pub healed: Option<Duration>,
 }
 
-/// How far a run is.
+/// The progress of a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Progress {
-    /// What happens.
+    /// The name of the current phase.
     pub doing: &'static str,
-    /// The share of that which is done, where it is known.
+    /// The completed fraction of the phase, if known.
     pub done: f64,
 }
 
-/// Runs a mesh from `seed`; the same one gives the same forecast. Tells `progress` of each period.
+/// Simulates `cluster`, and calls `progress` about once per protocol period. The same `seed` gives
+/// the same forecast.
 ///
 /// # Panics
-/// When the settings of members are not valid.
+/// Panics if the members' settings are invalid.
 pub fn run(cluster: &Cluster, seed: u64, progress: &mut dyn FnMut(Progress)) -> Forecast {
     let faults = Faults { loss: cluster.loss, ..Faults::none() };
     let world = World::large(seed, cluster.swim.clone(), faults, cluster.nodes, cluster.parts);
@@ -129,7 +134,7 @@ struct Run<'a> {
     seen: Forecast,
 }
 
-/// What befalls a member.
+/// A scheduled fault or recovery of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Act {
     Stall(HostIx),
@@ -144,7 +149,7 @@ impl Run<'_> {
         self.cluster.swim.protocol_period
     }
 
-    /// A random time of up to this number of periods, and at least a thousandth of one.
+    /// Returns a random duration between 0.001 and `periods` protocol periods.
     fn within(&mut self, periods: u32) -> Duration {
         let period = micros(self.period());
         Duration::from_micros(self.rng.u64(period / 1_000..=period * u64::from(periods)))
@@ -154,7 +159,7 @@ impl Run<'_> {
         self.to_do.push(Reverse((self.world.now() + after, act)));
     }
 
-    /// Lets time pass, with all that befalls members in it.
+    /// Advances the simulation by `time`, applying the scheduled faults.
     fn pass(&mut self, time: Duration) {
         let end = self.world.now() + time;
         while let Some(&Reverse((at, act))) = self.to_do.peek()
@@ -212,7 +217,8 @@ impl Run<'_> {
         }
     }
 
-    /// Lets time pass until all know all, for at most this number of periods; returns how long that took.
+    /// Runs until every member knows every other member, and returns how long that took. Gives up
+    /// after `periods` protocol periods.
     fn until_full(&mut self, periods: u32, doing: &'static str, keeps: bool) -> Option<Duration> {
         let start = self.world.now();
         for tenth in 0..=10 * periods {
@@ -240,7 +246,7 @@ impl Run<'_> {
         self.seen.joining_bytes = self.world.bytes() as f64 / self.cluster.nodes as f64;
     }
 
-    /// Members that something befalls: never the seed.
+    /// Picks a random fraction of the members, excluding the seed node.
     fn some(&mut self, share: f64) -> Vec<HostIx> {
         let mut others: Vec<HostIx> = (1..self.cluster.nodes).collect();
         self.rng.shuffle(&mut others);
@@ -334,7 +340,7 @@ impl Run<'_> {
         if self.cluster.cut_off == 0.0 {
             return;
         }
-        // What is measured is how the mesh heals, not who stalls.
+        // Stop the stalls, so that only healing is measured.
         self.to_do.clear();
         self.world.calm();
         self.world.network.faults.loss = self.cluster.loss;
@@ -392,7 +398,7 @@ mod tests {
         assert_eq!(it.heard.len(), 29, "each of the others");
         assert!(it.detected[0] < it.heard[0] && it.heard[28] == it.disseminated[0]);
         assert_eq!((it.false_positives, it.healed), (0, None));
-        // A ping and its answer each period, both ways.
+        // Each member sends one ping and one ack per period.
         assert!((3.5..9.0).contains(&it.messages_per_s), "{}", it.messages_per_s);
         let (first, last) = (it.joining[0].1, it.joining[it.joining.len() - 1].1);
         assert!(first < 0.1 && last >= 1.0, "{first} {last}");

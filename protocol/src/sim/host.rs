@@ -15,10 +15,11 @@ use crate::sim::machines::{Input, Machines};
 use crate::store::QueueSet;
 use crate::time::Instant;
 
-/// Which host, in order of their adding.
+/// The index of a host, in the order in which hosts were added.
 pub type HostIx = usize;
 
-/// When the last message between each two parts of a host arrives, and to and from the store.
+/// The arrival time of the latest message on each route: between a host's actors, to and from the
+/// store, and from each peer.
 #[derive(Debug, Default)]
 pub(super) struct LastArrivals {
     pub(super) between: BTreeMap<(Part, Part), Instant>,
@@ -27,12 +28,12 @@ pub(super) struct LastArrivals {
     pub(super) from_peers: BTreeMap<HostIx, Instant>,
 }
 
-/// How a host ended by its own will.
+/// The reason why a node stopped itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// A newer process of its name lives.
+    /// A newer process with the same node name is alive.
     Fenced(Generation),
-    /// Its name was taken.
+    /// Another node already has this name.
     Refused(SocketAddr),
 }
 
@@ -41,70 +42,73 @@ pub enum End {
 pub struct Host {
     /// The node's name.
     pub id: NodeId,
-    /// Where it takes datagrams and streams.
+    /// The address at which the node receives datagrams and streams.
     pub addr: SocketAddr,
-    /// What it joins by.
+    /// The seeds through which the node joins.
     pub seeds: Vec<String>,
-    /// The kinds of job that a process started now runs.
+    /// The kinds of job that the host's next process will run.
     pub kinds: Vec<Kind>,
-    /// The code of the actors of a process started now. `None` if it has no host for them.
+    /// The version of the durable actors in the host's next process, or `None` if it will host
+    /// none.
     pub(super) actors: Option<Version>,
-    /// The schedules that a process started now declares. `None` if it runs no scheduler.
+    /// The schedules that the host's next process will declare, or `None` if it will run no
+    /// scheduler.
     pub(super) schedules: Option<Vec<Definition>>,
-    /// The queues that a process started now is restricted to, if any.
+    /// The queues that the host's next process will be restricted to, if any.
     pub queues: QueueSet,
-    /// Its machines; none while it is down.
+    /// The node's state machines, or `None` while the host is down.
     pub machines: Option<Machines>,
-    /// How it ended, if by its own will.
+    /// Why the node stopped itself, if it did.
     pub end: Option<End>,
-    /// Whether this process was ever paused or cut off.
+    /// Whether this process was ever paused or partitioned.
     pub disturbed: bool,
     /// Whether this process was told to leave.
     pub leaving: bool,
     /// Every membership event of every process.
     pub events: Vec<(Instant, MembershipEvent)>,
-    /// Seeds that it reported as down.
+    /// The seeds that the node reported as unreachable.
     pub seeds_down: Vec<String>,
-    /// Counts its processes.
+    /// The number of processes started on this host.
     pub process: u64,
-    /// Its clock: no two agree.
+    /// The host's monotonic clock, which differs from every other host's.
     pub(super) clock: Clock,
     pub(super) paused: bool,
-    /// How late it takes in what the network brings; its timers are on time.
+    /// The delay before the host handles incoming messages. Its timers are not delayed.
     pub(super) lag: Duration,
     pub(super) backlog: VecDeque<Input>,
-    /// When its timers are looked at next, and by which event.
+    /// The time and event number of the host's next timer wake-up.
     pub(super) wake: Option<(Instant, u64)>,
     pub(super) mailbox_free: Instant,
-    /// When the last messages of its parts arrive.
+    /// The arrival time of the latest message on each of the host's routes.
     pub(super) arrivals: LastArrivals,
-    /// By how many milliseconds the time of day that it shows is ahead of the world's.
+    /// How far the host's wall clock is ahead of the simulation's, in milliseconds.
     pub(super) ahead_ms: i64,
 }
 
 impl Host {
-    /// This node's record of itself.
+    /// Returns this node's own member record.
     ///
     /// # Panics
-    /// When the host is down.
+    /// Panics if the host is down.
     pub fn me(&self) -> &Member {
         self.members().me()
     }
 
-    /// The node's membership.
+    /// Returns the node's membership state machine.
     ///
     /// # Panics
-    /// When the host is down.
+    /// Panics if the host is down.
     pub fn members(&self) -> &crate::membership::Members {
         &self.machines.as_ref().expect("the host is up").members
     }
 
-    /// The newest load of `id` that this node knows, and its age at `now`, a time of the world.
+    /// Returns the newest load of `id` that this node knows, and its age at the simulation time
+    /// `now`.
     pub fn load_of(&self, now: Instant, id: &NodeId) -> Option<(Load, Duration)> {
         self.members().loads().load_of(self.clock.at(now), id)
     }
 
-    /// What this node thinks of `id`.
+    /// Returns the state of `id` in this node's member table.
     pub fn state_of(&self, id: &NodeId) -> Option<MemberState> {
         let machines = self.machines.as_ref()?;
         machines.members.table().find(|m| m.id == *id).map(|m| m.state)

@@ -13,56 +13,56 @@ use crate::time::Instant;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{Response, StealFrame};
 
-/// All machines of one node.
+/// All state machines of one node.
 #[derive(Debug)]
 pub struct Machines {
-    /// Its failure detector.
+    /// The failure detector.
     pub detector: Detector,
-    /// Its member table.
+    /// The member table.
     pub members: Members,
-    /// Its machines of jobs, in a world that has jobs.
+    /// The job state machines, if the world runs jobs.
     pub jobs: Option<Box<Jobs>>,
 }
 
-/// What comes to a node.
+/// An input for a node.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// It is started.
+    /// Starts the node.
     Start,
     /// A timer is due.
     Timeout,
-    /// An input of its detector.
+    /// An input for the failure detector.
     Detector(detector::Input),
-    /// An input of its members.
+    /// An input for the member table.
     Members(members::Input),
-    /// A message to one of its parts that have to do with jobs.
+    /// A message for one of the job state machines.
     Jobs(jobs::Message),
-    /// A frame of a thief, by its request, from who it said it is.
+    /// A frame from a thief, with the request id and the sender named in the handshake.
     Thief(jobs::RequestId, Sender, StealFrame),
 }
 
-/// What a node asks of its surroundings; what one machine tells another is among it.
+/// An effect of a node, including messages between its own state machines.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// An effect of its detector.
+    /// An effect of the failure detector.
     Detector(detector::Effect),
-    /// An effect of its members.
+    /// An effect of the member table.
     Members(members::Effect),
-    /// What its machines of jobs ask for.
+    /// An effect of the job state machines.
     Jobs(jobs::Output),
 }
 
-/// Which machine awaits a response, and under which number.
+/// The state machine that awaits a stream's response, with its request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     /// The detector's stream ping.
     Detector(u64),
-    /// The members' dial.
+    /// A connection opened by the member table.
     Members(u64),
 }
 
 impl Waiter {
-    /// The input that brings `result` to the machine that awaits it.
+    /// Returns the input that delivers `result` to the waiting state machine.
     pub(super) fn input(self, result: Result<(Sender, Response), DialError>) -> Input {
         match self {
             Self::Detector(id) => {
@@ -76,14 +76,15 @@ impl Waiter {
 }
 
 impl Input {
-    /// The store allocated the node a generation.
+    /// Returns the input that reports a newly registered generation.
     pub(super) fn registered(generation: Generation) -> Self {
         Self::Members(members::Input::GenerationChanged(generation))
     }
 }
 
 impl Machines {
-    /// The machines of a node that joins by `seeds`, with all their randomness from `seed`.
+    /// Creates the state machines of a node that joins through `seeds`. `seed` is the source of all
+    /// their randomness.
     pub fn new(config: SwimConfig, me: Member, seeds: Vec<String>, seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
@@ -156,7 +157,7 @@ impl Machines {
         Some(Output::Members(effect))
     }
 
-    /// When the machines want [`Input::Timeout`].
+    /// Returns the deadline for the next [`Input::Timeout`].
     pub fn poll_timeout(&self) -> Option<Instant> {
         let jobs = self.jobs.as_ref().and_then(|jobs| jobs.poll_timeout());
         [self.detector.poll_timeout(), self.members.poll_timeout(), jobs]
@@ -165,7 +166,7 @@ impl Machines {
             .min()
     }
 
-    /// Who they are, as a greeting says it.
+    /// Returns the node's identity, as sent in a handshake.
     pub fn sender(&self) -> Sender {
         let me = self.members.me();
         Sender { node: me.id.clone(), generation: me.generation }

@@ -6,8 +6,8 @@
 //! bytes through [`Network`], streams as frames, and messages within a node through delayed
 //! mailboxes.
 //!
-//! To add a state machine, add a field to `Machines` and a variant to its mail type. To add a
-//! fault, add a field to [`Faults`]. To add an invariant, add a file under [`invariants`].
+//! To add a state machine, add a field to `Machines` and variants to [`Input`] and [`Output`]. To
+//! add a fault, add a field to [`Faults`]. To add an invariant, add a file under [`invariants`].
 //!
 //! The same seed always gives the same run. [`for_seeds`] runs a scenario with many seeds and
 //! reports the one that failed.

@@ -10,16 +10,16 @@ use crate::time::micros;
 /// How long TCP waits before it sends a lost segment again.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 
-/// What the network does to everything that crosses it.
+/// The delays and faults that apply to all network traffic.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// The share of datagrams that are lost. Streams are delayed by it instead.
+    /// The fraction of datagrams that are lost. On streams, loss causes delay instead.
     pub loss: f64,
     /// The share of datagrams that arrive twice.
     pub duplication: f64,
-    /// How long one way takes. Datagrams overtake each other within it.
+    /// The range of one-way latencies. The variation can reorder datagrams.
     pub delay: RangeInclusive<Duration>,
-    /// The share of datagrams that take ten times as long: those that met a full queue on their way.
+    /// The fraction of datagrams that take ten times as long, as if they had hit congestion.
     pub tail: f64,
     /// How long a message between two machines of one node waits in a mailbox. Order is kept.
     pub mailbox: RangeInclusive<Duration>,
@@ -28,7 +28,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// A local network at its best.
+    /// Returns a fault-free local network.
     pub fn none() -> Self {
         let us = Duration::from_micros;
         Self {
@@ -41,7 +41,8 @@ impl Faults {
         }
     }
 
-    /// A network that loses this share of datagrams, repeats some, and reorders many.
+    /// Returns a network that loses the fraction `loss` of datagrams, duplicates some, and reorders
+    /// many.
     pub fn lossy(loss: f64) -> Self {
         let ms = Duration::from_millis;
         Self {
@@ -55,14 +56,15 @@ impl Faults {
     }
 }
 
-/// What a firewall between all hosts drops.
+/// The traffic that a firewall between all hosts drops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Firewall {
-    /// UDP.
+    /// Drops UDP.
     Datagrams,
-    /// TCP.
+    /// Drops TCP.
     Streams,
-    /// Both, as on a hosting platform. This is no fault, so jobs must start as promptly as ever.
+    /// Drops UDP and TCP, as on a hosting platform. This does not count as a fault, so jobs must
+    /// still start promptly.
     Everything,
 }
 
@@ -71,10 +73,10 @@ pub enum Firewall {
 pub struct Network {
     /// Faults of every link.
     pub faults: Faults,
-    /// It stays when the faults end.
+    /// The firewall, which remains when the faults are cleared.
     pub firewall: Option<Firewall>,
     blocked: BTreeSet<(usize, usize)>,
-    /// Nothing passes between these and the others.
+    /// The hosts that are partitioned from all other hosts.
     apart: BTreeSet<usize>,
 }
 
@@ -83,17 +85,17 @@ impl Network {
         Self { faults, firewall: None, blocked: BTreeSet::new(), apart: BTreeSet::new() }
     }
 
-    /// Lets nothing pass from one host to another; the way back is another link.
+    /// Blocks all traffic from one host to another, in that direction only.
     pub fn block(&mut self, from: usize, to: usize) {
         self.blocked.insert((from, to));
     }
 
-    /// Lets nothing pass between these hosts and the others.
+    /// Partitions `hosts` from all other hosts.
     pub fn set_apart(&mut self, hosts: impl IntoIterator<Item = usize>) {
         self.apart = hosts.into_iter().collect();
     }
 
-    /// Lets everything pass again.
+    /// Removes all blocks and partitions.
     pub fn unblock_all(&mut self) {
         self.apart.clear();
         self.blocked.clear();
@@ -115,7 +117,7 @@ impl Network {
             && (self.apart.is_empty() || self.apart.contains(&from) == self.apart.contains(&to))
     }
 
-    /// After how long each copy of a datagram arrives.
+    /// Returns the delay of each copy of a datagram that arrives.
     pub(super) fn datagram(
         &self,
         rng: &mut fastrand::Rng,
@@ -135,7 +137,7 @@ impl Network {
         if self.faults.tail > 0.0 && rng.f64() < self.faults.tail { 10 * takes } else { takes }
     }
 
-    /// How long one message of a stream takes one way.
+    /// Returns the one-way delay of a stream message, including retransmissions.
     pub(super) fn stream(&self, rng: &mut fastrand::Rng) -> Duration {
         let mut takes = within(rng, &self.faults.delay);
         for _ in 0..5 {
@@ -148,7 +150,7 @@ impl Network {
     }
 }
 
-/// A random duration of `range`.
+/// Returns a random duration in `range`.
 pub(super) fn within(rng: &mut fastrand::Rng, range: &RangeInclusive<Duration>) -> Duration {
     Duration::from_micros(rng.u64(micros(*range.start())..=micros(*range.end())))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The events to come, and the time of the last one that came.
+/// The pending events, and the current virtual time.
 #[derive(Debug)]
 pub(super) struct EventQueue<E> {
     now: Instant,
@@ -26,12 +26,12 @@ impl<E> EventQueue<E> {
         Self { now: Instant::ZERO, planned: BinaryHeap::new(), last_sequence: 0 }
     }
 
-    /// The virtual time.
+    /// Returns the virtual time.
     pub(super) fn now(&self) -> Instant {
         self.now
     }
 
-    /// Plans `event` for `after` from now; returns its number, which no other event has.
+    /// Schedules `event` to occur after the delay `after`. Returns its unique sequence number.
     pub(super) fn schedule(&mut self, after: Duration, event: impl FnOnce(u64) -> E) -> u64 {
         self.last_sequence += 1;
         let sequence = self.last_sequence;
@@ -40,7 +40,7 @@ impl<E> EventQueue<E> {
         sequence
     }
 
-    /// The next event up to `end`, and the time with it.
+    /// Pops the next event if it is due by `end`, and advances the time to it.
     pub(super) fn pop_until(&mut self, end: Instant) -> Option<E> {
         self.planned.peek().filter(|Reverse(next)| next.at <= end)?;
         let Reverse(next) = self.planned.pop()?;
@@ -48,7 +48,7 @@ impl<E> EventQueue<E> {
         Some(next.event)
     }
 
-    /// Lets the rest of the time up to `end` pass, in which nothing happens.
+    /// Advances the time to `end` without processing events.
     pub(super) fn pass_until(&mut self, end: Instant) {
         self.now = self.now.max(end);
     }

@@ -1,18 +1,20 @@
 //! Runs a scenario with many seeds, and reports a failing seed so that it can be replayed.
 
-/// The number of runs that the seed counts of all scenarios are stated for. `./tests/run --full` asks for this many.
+/// The size of a full test run, to which each scenario's seed count is relative.
+/// `./tests/run --full` uses this value.
 pub const RUNS: u64 = 1_000;
 
 /// The number of runs if `MESHWORK_SEEDS` is not set, as under a plain `cargo test`.
 const QUICK_RUNS: u64 = 20;
 
-/// Runs `scenario` once per seed, starting at 1. It gets `default` seeds for every [`RUNS`] runs, and at least one.
+/// Runs `scenario` once per seed, starting at 1. `default` is the number of seeds at [`RUNS`] runs.
+/// It scales with the configured number of runs, down to a minimum of one seed.
 ///
 /// `MESHWORK_SEEDS` sets the number of runs, which defaults to 20. `MESHWORK_SEED=s` runs that seed alone. A seed that
 /// fails is printed with the command that replays it.
 ///
 /// # Panics
-/// When either variable is not a number, and whenever `scenario` does.
+/// Panics if either variable is not a number, or if `scenario` panics.
 pub fn for_seeds(default: u64, mut scenario: impl FnMut(u64)) {
     let number = |name: &str| {
         std::env::var(name).ok().map(|text| {
@@ -29,7 +31,7 @@ pub fn for_seeds(default: u64, mut scenario: impl FnMut(u64)) {
     }
 }
 
-/// How many of `runs` a scenario has that has `default` of [`RUNS`].
+/// Scales the seed count `default` by `runs / RUNS`, with a minimum of 1.
 fn seeds(default: u64, runs: u64) -> u64 {
     (default.saturating_mul(runs) / RUNS).max(1)
 }

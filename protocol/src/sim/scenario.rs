@@ -1,4 +1,4 @@
-//! Fault scenarios, written as lists of steps. The simulator runs them on virtual time with many
+//! Fault scenarios, written as lists of actions. The simulator runs them on virtual time with many
 //! seeds, and an integration test runs them with real nodes and sockets.
 
 use std::ops::Range;
@@ -10,72 +10,73 @@ use crate::sim::invariants::converged;
 use crate::sim::network::Faults;
 use crate::sim::world::World;
 
-/// Numbers by their numbers: number 3 is called `n3`.
+/// A range of member numbers. Member 3 is named `n3`.
 pub type Numbers = Range<usize>;
 
-/// A mesh, and what befalls it.
+/// A mesh, and a sequence of faults and checks to run on it.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// What it is called.
+    /// The name of the scenario.
     pub name: &'static str,
-    /// How many members start, at once, with the first as their seed.
+    /// The number of members. All start at once, with the first as their seed.
     pub members: usize,
-    /// Their protocol period.
+    /// The members' protocol period.
     pub period: Duration,
-    /// The network that they start on.
+    /// The initial network conditions.
     pub network: Link,
-    /// What happens, in order.
+    /// The actions to perform, in order.
     pub acts: Vec<Act>,
-    /// Who may take whom for dead. Nobody else ever does.
+    /// The allowed death declarations. In each pair, members in the first range may declare members
+    /// in the second range dead.
     pub deaths: Vec<(Numbers, Numbers)>,
 }
 
-/// What a link does to datagrams. What streams carry is late where datagrams are lost.
+/// The latency and loss of every link. On streams, loss causes delay instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Link {
-    /// How long one way takes.
+    /// The one-way latency.
     pub one_way: Duration,
-    /// The share that is lost, 0 to 1.
+    /// The fraction of datagrams that are lost, from 0 to 1.
     pub loss: f64,
 }
 
-/// One thing that happens, or that is waited for.
+/// One action of a scenario: a fault, a wait or a check.
 #[derive(Clone, Debug)]
 pub enum Act {
-    /// This number of periods passes.
+    /// Waits for this many protocol periods.
     Pass(u32),
-    /// What all others send to a member is lost.
+    /// Drops all traffic to a member.
     Deafen(usize),
-    /// What a member sends is lost.
+    /// Drops all traffic from a member.
     Mute(usize),
-    /// All links are whole again.
+    /// Restores all links.
     Heal,
-    /// Their processes stand still.
+    /// Pauses these members' processes.
     Stop(Numbers),
-    /// They go on.
+    /// Resumes these members' processes.
     Continue(Numbers),
-    /// Their processes end, without a word.
+    /// Kills these members' processes, without a graceful leave.
     Kill(Numbers),
-    /// This is so before this number of periods has passed.
+    /// Waits for a condition, and fails after this many protocol periods.
     Await(Seen, u32),
-    /// Nobody is suspected for this number of periods.
+    /// Checks that no member is suspected for this many protocol periods.
     Calm(u32),
 }
 
-/// What members see.
+/// A condition on the members' views of the mesh.
 #[derive(Clone, Debug)]
 pub enum Seen {
-    /// All that run see each other alive, and nobody else.
+    /// Every running member sees exactly the running members, all alive.
     Everybody,
     /// A member sees nobody but itself.
     Nobody(usize),
-    /// A member says that nobody answers it.
+    /// This member reports that it is isolated.
     Isolated(usize),
 }
 
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// All scenarios.
+/// Returns all scenarios.
 pub fn all() -> Vec<Scenario> {
     let cut_off = vec![Act::Deafen(7), Act::Mute(7)];
     let back = [Act::Heal, Act::Await(Seen::Everybody, 200), Act::Pass(50)];
@@ -137,7 +138,8 @@ pub fn all() -> Vec<Scenario> {
             name: "16 of 64 nodes are killed at once",
             members: 64,
             period: 5 * PERIOD,
-            // A member's turn comes within two rounds; the suspicion lasts 17 periods and is told in some more.
+            // Each member is probed within two rounds. The suspicion lasts 17 periods, and
+            // gossiping the death takes a few more.
             acts: [
                 &settle[..],
                 &[Act::Kill(48..64), Act::Await(Seen::Everybody, 60), Act::Pass(20)],
@@ -150,7 +152,7 @@ pub fn all() -> Vec<Scenario> {
 }
 
 impl Scenario {
-    /// The settings of its members.
+    /// Returns the members' SWIM settings.
     pub fn swim(&self) -> SwimConfig {
         SwimConfig {
             protocol_period: self.period,
@@ -160,10 +162,10 @@ impl Scenario {
         }
     }
 
-    /// Whether member number `by` may see this happen.
+    /// Checks that member number `by` is allowed to observe `event`.
     ///
     /// # Errors
-    /// What is wrong, in words.
+    /// Returns a description if the event is an unexpected death.
     pub fn judge(&self, by: usize, event: &MembershipEvent) -> Result<(), String> {
         let dead = event.member.id.as_str().trim_start_matches('n').parse::<usize>();
         let may = |(seer, mortal): &(Numbers, Numbers)| {
@@ -178,10 +180,10 @@ impl Scenario {
         Ok(())
     }
 
-    /// Plays it in the simulator.
+    /// Runs the scenario in the simulator.
     ///
     /// # Errors
-    /// What did not come to pass, or should not have.
+    /// Returns a description of the first check that failed.
     pub fn simulate(&self, seed: u64) -> Result<(), String> {
         let Link { one_way, loss } = self.network;
         let jitter = (one_way / 30).max(Duration::from_micros(200));
@@ -264,11 +266,11 @@ impl Seen {
     }
 }
 
-/// What one member sees.
+/// One member's view of the mesh.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// The names of those that it takes to be present, in order.
+    /// The names and states of the present members, sorted by name.
     pub present: Vec<(String, MemberState)>,
-    /// Whether it says that nobody answers it.
+    /// Whether the member reports that it is isolated.
     pub is_isolated: bool,
 }

@@ -19,10 +19,10 @@ use crate::time::Instant;
 use crate::wire::datagram::{Datagram, Sender};
 use crate::wire::stream::{Request, Response};
 
-/// What is to happen.
+/// A scheduled simulation event.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// Something of one process of a host.
+    /// An input for one process of a host.
     Input {
         host: HostIx,
         process: u64,
@@ -34,7 +34,7 @@ pub(super) enum Event {
         from: SocketAddr,
         datagram: Datagram,
     },
-    /// A host's timers, if no earlier wake took the place of this one.
+    /// Fires a host's timers, unless an earlier wake-up has superseded this one.
     Wake {
         host: HostIx,
         sequence: u64,
@@ -46,31 +46,31 @@ pub(super) enum Event {
         stream: u64,
         answer: Result<(Sender, Response), DialError>,
     },
-    /// Something of a world with jobs.
+    /// An event that concerns jobs.
     Jobs(JobsEvent),
 }
 
-/// What is to happen because of jobs.
+/// A scheduled event that concerns jobs.
 #[derive(Debug)]
 pub(super) enum JobsEvent {
     /// A request arrives at the store.
     Store { host: HostIx, process: u64, call: Box<Call> },
     /// A request of a scheduler arrives at the store.
     Schedules { host: HostIx, process: u64, call: Box<schedule::messages::Call> },
-    /// Something between a thief and a victim.
+    /// An event on a connection between a thief and a victim.
     Link(LinkEvent),
-    /// A process that uses the nodes looks at one of its jobs.
+    /// A client acts on one of its jobs.
     Client(ClientEvent),
 }
 
-/// What a world with jobs has beside its hosts.
+/// The additional state of a world that runs jobs.
 #[derive(Debug)]
 pub(super) struct JobsWorld {
     pub(super) config: JobsConfig,
     pub(super) store: StoreParty,
     pub(super) links: Links,
     pub(super) clients: Clients,
-    /// The parts of steals that happened, in order.
+    /// A log of the steal phases reached, in order.
     pub(super) steal_steps: Vec<(Instant, HostIx, StealStep)>,
     /// The requests that were sent to the store, once a test has asked to record them.
     pub(super) requests: Option<Vec<(Instant, HostIx, Call)>>,
@@ -79,34 +79,34 @@ pub(super) struct JobsWorld {
 }
 
 impl JobsWorld {
-    /// How much faster a node's clock may run than another's.
+    /// Returns the maximum drift between two nodes' clocks.
     pub(super) fn drift_ppm(&self) -> u32 {
         self.config.drift_ppm
     }
 }
 
-/// One part of a steal that has come to pass.
+/// A phase that a steal has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StealStep {
     /// The thief sent its request.
     RequestSent,
-    /// The victim has it.
+    /// The victim received the request.
     RequestArrived,
     /// The victim sent an offer of at least one job.
     OfferSent,
-    /// The thief has it, and has asked the store for the transfer.
+    /// The thief received the offer, and sent the transfer to the store.
     TransferSent,
     /// The store has made the transfer.
     TransferApplied,
-    /// The thief knows, and has sent the settlement.
+    /// The thief learned the transfer's result, and sent the settlement.
     SettleSent,
-    /// The victim has it.
+    /// The victim received the settlement.
     SettleArrived,
     /// The offer has expired, and the victim has asked the store to retake it.
     RetakeSent,
     /// The store has answered the retake.
     RetakeApplied,
-    /// The transfer's answer did not come, and the thief has asked what it holds.
+    /// The transfer's response did not arrive, so the thief is reading back its claims.
     ReadBackSent,
 }
 
@@ -124,15 +124,15 @@ pub(super) struct Stream {
 
 #[derive(Debug)]
 pub(super) enum LinkEvent {
-    /// A frame comes to the victim; a request has a number, a settlement has none.
+    /// A frame arrives at the victim. `request` is `None` for a settlement.
     ToVictim { link: Link, request: Option<u64>, bytes: Vec<u8> },
-    /// An offer comes to the thief.
+    /// An offer arrives at the thief.
     ToThief { request: u64, bytes: Vec<u8> },
-    /// A request gets no answer any more.
+    /// A request fails without a response.
     Over { request: u64, error: AskError },
 }
 
-/// A connection, by the processes of its two ends.
+/// Identifies a steal connection by the processes at its two ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Link {
     pub(super) thief: HostIx,
@@ -151,9 +151,9 @@ pub(super) struct Ask {
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// Who the thief said it was.
+    /// The thief's identity from the handshake.
     pub(super) greeting: Sender,
-    /// When the last frame arrives there, and back.
+    /// When the latest frame arrives at the victim. `back` is the same for the thief.
     pub(super) there: Instant,
     pub(super) back: Instant,
 }
@@ -168,33 +168,33 @@ pub(super) struct Links {
     pub(super) last_sent: Option<Instant>,
 }
 
-/// What a client wants done.
+/// The description of a job that a simulated client submits.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// What its attempts do.
+    /// The scripted behaviour of the job's attempts.
     pub play: Play,
-    /// Whose job it is.
+    /// The tenant that owns the job.
     pub tenant: Tenant,
-    /// Places it on the hash ring.
+    /// The routing key.
     pub key: Option<String>,
-    /// Higher runs first.
+    /// The priority. Higher values run first.
     pub priority: i16,
-    /// How long after its submission it is due.
+    /// The delay from submission until the job is due.
     pub due_after: Duration,
-    /// Whether that is given as a time of day, not as a delay.
+    /// Whether the due time is given as a wall-clock time instead of a delay.
     pub by_time_of_day: bool,
-    /// Attempts before it is given up.
+    /// The maximum number of attempts.
     pub max_attempts: u32,
-    /// Never given to a thief.
+    /// Whether the job is excluded from work stealing.
     pub pinned: bool,
-    /// Whether only some nodes run its handler.
+    /// The kind of job, which determines the nodes that can run it.
     pub kind: Kind,
-    /// How it may be run.
+    /// The constraints on how the job runs.
     pub terms: Terms,
 }
 
 impl Default for Order {
-    /// A job of 20 ms that succeeds, due at once, for any node.
+    /// Returns a job that is due at once, runs on any node, and succeeds after 20 ms.
     fn default() -> Self {
         Self {
             play: Play { attempts: vec![(Duration::from_millis(20), Act::Succeed)] },
@@ -213,18 +213,18 @@ impl Default for Order {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ClientEvent {
-    /// A client looks at its job.
+    /// A client checks on its job.
     Look(JobId),
-    /// It withdraws it.
+    /// A client cancels its job.
     Cancel(JobId),
-    /// A host's time of day has come to the tick that a job is for.
+    /// A host's wall clock has reached the tick of this job.
     Tick(HostIx, JobId),
 }
 
 /// How a client sends a message to an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// Through the node's host.
+    /// Directly through the node's actor host.
     Call,
     /// Through the store, like a job.
     Enqueue,
@@ -233,35 +233,35 @@ pub enum Path {
 /// A process of a host.
 pub(super) type Process = (HostIx, u64);
 
-/// A job, from the point of view of who wants it done.
+/// A submitted job, as its client sees it.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// What is to be done.
+    /// The description of the job.
     pub order: Order,
-    /// When a node said that it is accepted.
+    /// When a node acknowledged the job.
     pub accepted: Option<Instant>,
-    /// The job that its client awaits: itself, unless it was accepted while another had its unique key.
+    /// The job that the client awaits: this job, or the existing job that had its unique key.
     pub awaits: JobId,
-    /// What its client was told.
+    /// The outcome that the client received.
     pub outcome: Option<Recorded>,
-    /// Whether its client was told that the store does not know it.
+    /// Whether the client was notified that the job is not in the store.
     pub unknown: bool,
-    /// How many times an outcome was told.
+    /// How many times the client received an outcome.
     pub told: u32,
-    /// When its handler was first polled.
+    /// When the job's handler was first polled.
     pub begun: Option<Instant>,
-    /// The host on which its handler was first polled.
+    /// The host on which the job's handler was first polled.
     pub begun_on: Option<HostIx>,
-    /// How it is sent and what it does, if it is a message to an actor.
+    /// The delivery path and the operation, if the job is a message to an actor.
     pub message: Option<(Path, Deed)>,
-    /// When it was first submitted.
+    /// When the job was first submitted.
     pub sent: Instant,
     pub(super) due: Due,
     pub(super) submitted: Option<Process>,
     pub(super) awaited: Option<(Process, WaiterId)>,
 }
 
-/// Everything that clients want done.
+/// The jobs and waiters of all simulated clients.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     pub(super) wanted: BTreeMap<JobId, Wanted>,

@@ -20,21 +20,23 @@ use crate::store::{
 };
 use crate::time::Instant;
 
-/// The rise of the fencing tokens at a failover. No job changes hands this often in a run.
+/// The amount by which a failover raises the fencing tokens. No job changes owner this often in a
+/// run.
 const TOKEN_JUMP: u64 = 1_000_000;
 
-/// What a store does to those who ask it.
+/// The latency and faults of the simulated store.
 #[derive(Clone, Debug)]
 pub struct StoreFaults {
-    /// How long a request takes to it, and an answer back.
+    /// The one-way delay of a request or a response.
     pub delay: RangeInclusive<Duration>,
     /// The share of requests and answers that take [`Self::slow_delay`] instead.
     pub slow: f64,
-    /// Longer than any time-out of those who wait.
+    /// The delay of a slow request or response, which can exceed its caller's timeout.
     pub slow_delay: RangeInclusive<Duration>,
-    /// The share of requests that are refused; nothing was done then.
+    /// The fraction of requests that fail without being applied.
     pub failing: f64,
-    /// The share of answers that are lost, of requests whose callers bear that.
+    /// The fraction of responses that are lost. Applies only to requests whose senders can handle
+    /// that.
     pub losing: f64,
     /// The share of commits in doubt: the request is applied, but its caller gets
     /// [`StoreError::Failed`]. Registrations are exempt, because a store must recognize a repeated one.
@@ -42,7 +44,7 @@ pub struct StoreFaults {
 }
 
 impl StoreFaults {
-    /// A store at its best.
+    /// Returns a fault-free store.
     pub fn none() -> Self {
         let us = Duration::from_micros;
         Self {
@@ -55,27 +57,28 @@ impl StoreFaults {
         }
     }
 
-    /// A store that is slow, refuses, loses answers and leaves commits in doubt, each to a share of the requests.
+    /// Returns a store with slow requests, failures, lost responses and commits in doubt. Their
+    /// rates are proportional to `share`.
     pub fn flaky(share: f64) -> Self {
         let (slow, failing, doubting) = (share / 4.0, share / 2.0, share / 2.0);
         Self { slow, failing, losing: share, doubting, ..Self::none() }
     }
 }
 
-/// A fault of the store itself, as no store may have it: to show that an invariant sees it.
+/// A deliberate bug in the store, injected to show that an invariant detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// Tokens are not compared: each claim that a request names counts as the present one.
+    /// Fencing tokens are not checked, so stale claims are accepted.
     StaleTokens,
-    /// An insert is answered, and not done.
+    /// Inserts are acknowledged but not applied.
     LostInserts,
-    /// A renewal is answered, and not done.
+    /// Lease renewals are acknowledged but not applied.
     LostRenewals,
     /// The listing for an audit omits the running jobs.
     UnlistedRuns,
     /// Claims do not obey the mesh-wide limits.
     IgnoredLimits,
-    /// Claims leave no places of a limit to the lanes of other nodes.
+    /// Claims leave no permits to the lanes of other nodes.
     IgnoredRivals,
     /// Claims find no jobs.
     EmptyClaims,
@@ -86,20 +89,20 @@ pub enum Sabotage {
 pub struct Change {
     /// The job.
     pub job: JobId,
-    /// The row before; none if it was not there.
+    /// The row before the change, or `None` if it was inserted.
     pub before: Option<Standing>,
-    /// The row after; none if it is not there any more.
+    /// The row after the change, or `None` if it was deleted.
     pub after: Option<Standing>,
 }
 
-/// What one request did.
+/// An applied request and its effects.
 #[derive(Debug)]
 pub struct Applied {
     /// The request.
     pub call: Call,
-    /// The leases that held before it.
+    /// The leases that existed before the request.
     pub leases: Vec<LeaseRow>,
-    /// The rows that it changed.
+    /// The rows that the request changed.
     pub changes: Vec<Change>,
 }
 
@@ -118,15 +121,15 @@ impl Applied {
     }
 }
 
-/// The store.
+/// The simulated store.
 #[derive(Debug)]
 pub(super) struct StoreParty {
     pub(super) table: JobTable,
     pub(super) faults: StoreFaults,
-    /// Hosts that do not reach it.
+    /// The hosts that cannot reach the store.
     pub(super) unreachable: BTreeSet<HostIx>,
     pub(super) sabotage: Option<Sabotage>,
-    /// How far its time of day is ahead.
+    /// How far the store's wall clock is ahead of the simulation's, in milliseconds.
     pub(super) ahead_ms: i64,
     /// The state that the next failover returns to, if the standby lags.
     pub(super) standby: Option<JobTable>,
@@ -136,17 +139,18 @@ pub(super) struct StoreParty {
     pub(super) rolled_back: BTreeSet<JobId>,
     /// The messages and timers of actors.
     pub(super) hosted: BTreeMap<JobId, Arc<JobSpec>>,
-    /// From when handlers have to obey the current mesh-wide limits.
+    /// The time from which handlers must obey the current mesh-wide limits.
     pub(super) limits_apply_at: Instant,
     /// The parent of each child and compensation.
     pub(super) tied: BTreeMap<JobId, (JobId, Tie)>,
     /// The steps that each flow has discarded by continuing.
     pub(super) past_steps: BTreeMap<JobId, Vec<StepRecord>>,
-    /// Every job that was ever to be inserted, with its position among them and its row.
+    /// Every job that a request has tried to insert, with its insertion order and its last known
+    /// row.
     rows: BTreeMap<JobId, (usize, Option<Standing>)>,
 }
 
-/// How one request is treated.
+/// One request's access to the table, with its injected faults.
 struct Visit<'a> {
     table: Result<&'a mut JobTable, StoreError>,
     now: StoreTime,
@@ -208,13 +212,13 @@ impl StoreParty {
         std::iter::successors(parent(job), parent)
     }
 
-    /// The row of a job.
+    /// Returns the status of a job's row.
     pub(super) fn standing(&self, job: &JobId) -> Option<Standing> {
         self.table.standing_of(job)
     }
 
-    /// Does what `call` asks, at the time `now`; returns the answer to it, if anybody
-    /// awaits one, and what it did.
+    /// Applies `call` at the time `now`, with random faults. Returns the response, if its sender
+    /// awaits one, and the request's effects.
     pub(super) fn visit(
         &mut self,
         rng: &mut fastrand::Rng,
@@ -294,11 +298,11 @@ impl StoreParty {
     }
 }
 
-/// What a broken store makes of a request.
+/// The way in which a sabotaged store mishandles a request.
 enum Sabotaged {
-    /// It does this in its place.
+    /// Applies this request instead.
     Altered(Call),
-    /// It does nothing, and answers this.
+    /// Returns this response without applying the request.
     Answered(Box<Message>),
 }
 
@@ -341,7 +345,7 @@ impl StoreParty {
     }
 }
 
-/// The message that answers `call`, as the actor that asks makes it of the store's answer.
+/// Applies `call`, and converts the store's response into a message as the real actor would.
 fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
     Some(match call {
         Call::Insert(batch, request) => {
@@ -452,7 +456,7 @@ fn answer(store: &mut Visit<'_>, call: &Call) -> Option<Message> {
             return None;
         }
         Call::Cancel(request) => {
-            // The caller reads the outcome of its job, also when another caller has cancelled it.
+            // The caller reads its job's outcome even if another caller has cancelled the job.
             Message::Outcomes(outcomes::Input::Cancelled(store.ask(request).ok()?))
         }
     })

@@ -11,36 +11,36 @@ use crate::time::Instant;
 /// Counts the membership events of all hosts.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// The present members that each host knows, itself among them.
+    /// The number of present members that each host knows, including itself.
     known: Vec<usize>,
-    /// Their sum.
+    /// The sum of `known`.
     pairs: usize,
     crashes: BTreeMap<HostIx, Crash>,
-    /// Deaths of members that had neither crashed nor stood still, in anybody's eyes.
+    /// How often any host declared a member dead that had neither crashed nor stalled.
     pub(super) false_deaths: u64,
-    /// The same in the eyes of those that had not stood still either.
+    /// The `false_deaths` that were declared by healthy hosts.
     pub(super) false_deaths_healthy: u64,
 }
 
-/// A crash, and how it becomes known.
+/// A crash, and how long the mesh took to learn of it.
 #[derive(Debug)]
 pub(super) struct Crash {
     at: Instant,
-    /// From the crash to the first suspicion.
+    /// The time from the crash to the first suspicion.
     pub(super) detected: Option<Duration>,
-    /// From the crash to each healthy member's knowledge of the death, in order.
+    /// The time until each healthy member learned of the death, in ascending order.
     pub(super) heard: Vec<Duration>,
-    /// Healthy members that do not know yet.
+    /// For each host, whether it is healthy and has not learned of the crash yet.
     unaware: Vec<bool>,
     pub(super) left: usize,
 }
 
-/// Whether it runs, and has neither stood still nor been cut off.
+/// Returns `true` if the host is running, is not leaving, and was never paused or partitioned.
 pub(super) fn is_healthy(host: &Host) -> bool {
     host.machines.is_some() && !host.disturbed && !host.leaving
 }
 
-/// Whether it is of the process that runs now.
+/// Returns `true` if `event` is about the host's current process.
 fn is_of(host: &Host, event: &MembershipEvent) -> bool {
     host.machines.is_some() && host.me().generation_at() == event.member.generation_at()
 }
@@ -50,12 +50,13 @@ impl Tally {
         Self { known: vec![0; hosts], ..Self::default() }
     }
 
-    /// Of all that `up` hosts could know of each other, the share that they do.
+    /// Returns the average fraction of the mesh that a host knows, given that `up` hosts are
+    /// running.
     pub(super) fn known_share(&self, up: usize) -> f64 {
         self.pairs as f64 / (up * up).max(1) as f64
     }
 
-    /// A process has ended: it knows nothing any more, and nobody waits for it to hear of a crash.
+    /// Removes a stopped process from the counts, and stops waiting for it to learn of crashes.
     pub(super) fn ended(&mut self, host: HostIx) {
         self.pairs -= std::mem::take(&mut self.known[host]);
         for crash in self.crashes.values_mut() {
@@ -63,7 +64,7 @@ impl Tally {
         }
     }
 
-    /// A process has crashed, and the others are to notice.
+    /// Records a crash, and starts timing its detection by the healthy hosts.
     pub(super) fn crashed(&mut self, now: Instant, host: HostIx, hosts: &[Host]) {
         self.ended(host);
         let unaware: Vec<bool> = hosts.iter().map(is_healthy).collect();
@@ -72,12 +73,12 @@ impl Tally {
         self.crashes.insert(host, crash);
     }
 
-    /// All that were crashed.
+    /// Iterates over all recorded crashes.
     pub(super) fn crashes(&self) -> impl Iterator<Item = &Crash> {
         self.crashes.values()
     }
 
-    /// Something in `host`'s eyes, about the host `of`.
+    /// Counts a membership event that `host` observed about the host `of`.
     pub(super) fn event(
         &mut self,
         now: Instant,

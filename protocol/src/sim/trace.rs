@@ -1,4 +1,4 @@
-//! Prints every step of a simulation when `MESHWORK_TRACE=1` is set, for debugging a failure.
+//! Prints every event of a simulation when `MESHWORK_TRACE=1` is set, for debugging a failure.
 
 use crate::limits::DATAGRAM_DECODE_BYTES_MAX;
 use crate::membership::detector;
@@ -8,12 +8,12 @@ use crate::time::Instant;
 use crate::wire::codec;
 use crate::wire::datagram::Datagram;
 
-/// Whether steps are to be told.
+/// Returns `true` if tracing is enabled.
 pub(super) fn is_wanted() -> bool {
     std::env::var_os("MESHWORK_TRACE").is_some()
 }
 
-/// Tells one step: an input to a host, as it was before, and what came of it.
+/// Prints one input to a host, and the resulting outputs.
 #[allow(clippy::print_stderr, reason = "it is what was asked for")]
 pub(super) fn tell(now: Instant, host: &Host, input: &str, outputs: &[Output]) {
     eprintln!("{:>12.3} ms  {}  {input}", now.as_micros() as f64 / 1_000.0, host.id);

@@ -4,20 +4,22 @@ use std::cell::Cell;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-/// The limits on one turn, which is the work that a task does before it yields to other tasks.
+/// The limits on one time slice, which is the work that a task does before it yields to other
+/// tasks.
 ///
-/// The turn ends as soon as either limit is reached.
+/// The time slice ends as soon as either limit is reached.
 #[doc(alias = "time slice")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// The maximum number of steps per turn. A step is one message for an actor, or one poll for a
-    /// set of futures. Defaults to 64; 0 is treated as 1.
+    /// The maximum number of steps per time slice. A step is one message for an actor, or one poll
+    /// for a set of futures. Defaults to 64; 0 is treated as 1.
     pub steps: u32,
-    /// The maximum duration of a turn. Defaults to 100 microseconds; 0 allows one step per turn.
+    /// The maximum duration of a time slice. Defaults to 100 microseconds; 0 allows one step per
+    /// slice.
     ///
-    /// The elapsed time is checked after each step (one message or one poll), so a turn can exceed
+    /// The elapsed time is checked after each step (one message or one poll), so a slice can exceed
     /// the limit by one step. While steps are very short, the time is checked only after every
-    /// eighth step, so a turn can exceed the limit by up to eight steps.
+    /// eighth step, so a slice can exceed the limit by up to eight steps.
     pub time: Duration,
 }
 
@@ -31,26 +33,26 @@ impl Default for Budget {
     }
 }
 
-/// Most steps between two looks at the clock.
+/// The maximum number of steps between two clock reads.
 const LOOK_EVERY_MAX: u64 = 8;
 
-/// A turn, from its beginning to its end.
+/// Tracks how much of its budget the current time slice has used.
 #[derive(Debug)]
 pub(super) struct Turn {
     budget: Budget,
-    /// Counts turns: what is put off in one goes on in the next.
+    /// The slice's sequence number, which shows postponed work that the next slice has started.
     number: Cell<u64>,
     began: Cell<Instant>,
     steps: Cell<u32>,
-    /// The step before which the clock need not be looked at: that costs as much as a short step.
+    /// The step at which to read the clock next. A clock read costs as much as a short step.
     look_at: Cell<u32>,
-    /// Whether anybody has asked yet if it is spent.
+    /// Whether `is_spent` has been called in this slice.
     is_begun: Cell<bool>,
     is_spent: Cell<bool>,
     is_running: Cell<bool>,
 }
 
-/// The outcome of a turn.
+/// The outcome of a time slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ended {
     pub(super) steps: u32,
@@ -88,32 +90,32 @@ impl Turn {
         Ended { steps, took: self.began.get().elapsed(), is_spent }
     }
 
-    /// A step was done.
+    /// Counts one step.
     pub(super) fn step(&self) {
         self.steps.set(self.steps.get() + 1);
     }
 
-    /// Whether it has to end. Outside of a turn nothing has to.
+    /// Returns `true` if the slice must end. Always returns `false` between slices.
     pub(super) fn is_spent(&self) -> bool {
         if !self.is_running.get() || self.is_spent.get() {
             return self.is_running.get();
         }
-        // Something is done in each turn, however late it has begun.
+        // The first check always passes, so that every slice makes progress.
         let is_spent = self.is_begun.replace(true)
             && (self.steps.get() >= self.budget.steps || self.is_late());
         self.is_spent.set(is_spent);
         is_spent
     }
 
-    /// Whether its time is over, and when that is to be looked at again: after half of the steps that fit into
-    /// the rest, if they are like those before.
+    /// Returns `true` if the time limit is reached. Schedules the next clock read for halfway
+    /// through the remaining time, estimated from the average step so far.
     fn is_late(&self) -> bool {
         let steps = self.steps.get();
         if steps < self.look_at.get() {
             return false;
         }
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        // Merely polling an idle actor must not spend its turn, or it would be polled for ever.
+        // Merely polling an idle actor must not spend its budget, or it would be polled forever.
         let least = if steps == 0 { Budget::default().time } else { Duration::ZERO };
         let (took, lasts) = (ns(self.began.get().elapsed()), ns(self.budget.time.max(least)));
         let each = took / u64::from(steps.max(1)) + 1;
@@ -135,8 +137,10 @@ impl Turn {
     }
 }
 
-/// Turns that ended before their budget, one after another. To others of the thread they may be one: a task that
-/// another thread wakes as soon as it sleeps is polled again before timers and sockets are looked at.
+/// The combined usage of consecutive time slices that each ended within budget.
+///
+/// Such slices can block the thread like one long slice: if another thread wakes a task as soon as
+/// it sleeps, the runtime polls it again before serving timers and sockets.
 #[derive(Debug)]
 pub(super) struct Streak {
     budget: Budget,
@@ -149,9 +153,9 @@ impl Streak {
         Self { budget, steps: 0, took: Duration::ZERO }
     }
 
-    /// Whether others have their turn first. Then the task is polled again after them.
+    /// Returns `true` if the task must yield, and in that case schedules it after the other tasks.
     pub(super) fn gives_way(&mut self, cx: &mut Context<'_>) -> bool {
-        // A new streak always gets a turn. With a time of zero, it would otherwise yield for ever.
+        // A new streak always gets one slice. Otherwise, a time limit of zero would yield forever.
         let is_late = !self.took.is_zero() && self.took >= self.budget.time;
         let is_over = self.steps >= self.budget.steps.max(1) || is_late;
         if is_over {
@@ -161,10 +165,10 @@ impl Streak {
         is_over
     }
 
-    /// A turn is over.
+    /// Adds a finished time slice to the streak.
     pub(super) fn add(&mut self, turn: Ended) {
         if turn.is_spent {
-            // It was put off until after the others.
+            // A task yields after a spent slice, which ends the streak.
             *self = Self::new(self.budget);
         } else {
             self.steps = self.steps.saturating_add(turn.steps);
@@ -173,11 +177,11 @@ impl Streak {
     }
 }
 
-/// Asks for another turn, once the runtime has looked after timers, sockets and other tasks. A task that
-/// wakes itself instead is polled again before they are.
+/// Schedules the task to run after the runtime has served timers, sockets and other tasks. A task
+/// that simply woke itself would be polled ahead of them.
 pub(super) fn defer(cx: &mut Context<'_>) {
     let yielded = std::pin::pin!(tokio::task::yield_now());
-    // Its first poll leaves the waker with the runtime.
+    // The first poll of `yield_now` registers the waker with the runtime.
     let _ = yielded.poll(cx);
 }
 

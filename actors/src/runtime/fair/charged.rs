@@ -43,10 +43,10 @@ pub trait ChargedExt: Sized {
 
 impl<T> ChargedExt for T {}
 
-/// Takes `cost`, as far as there is any left.
+/// Consumes up to `cost` units of the task's remaining budget.
 fn charge(cx: &mut Context<'_>, cost: u32) {
     for _ in 0..cost {
-        // Without the look a budget that is gone would wake the task.
+        // Check first, because `poll_proceed` wakes the task if the budget is exhausted.
         if has_budget_remaining()
             && let Poll::Ready(unit) = poll_proceed(cx)
         {
@@ -59,7 +59,7 @@ impl<F: Future> Future for Charged<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        // Not spent yet: what the work comes to is known by its end.
+        // Only check the budget here. The cost is charged after the poll.
         drop(ready!(poll_proceed(cx)));
         let output = self.inner.as_mut().poll(cx);
         charge(cx, self.cost);

@@ -21,15 +21,15 @@ use crate::runtime::clock::Clock;
 /// An actor context that limits how long the actor runs before it yields.
 ///
 /// An actor with `type Context = FairContext<Self>` handles messages until the [`Budget`] of its
-/// turn is spent. It continues after the thread's other tasks, timers and sockets have been served.
-/// Start such an actor with [`StartFair`](super::StartFair).
+/// time slice is spent. It continues after the thread's other tasks, timers and sockets have been
+/// served. Start such an actor with [`StartFair`](super::StartFair).
 ///
 /// The context also differs from the standard actix context in these ways:
 ///
 /// - [`run_interval`](AsyncContext::run_interval) skips missed ticks instead of firing them in a
-///   burst. Timers are checked in every turn, however many messages are queued.
-/// - Futures spawned and notifications sent after the budget is spent start in the next turn. An
-///   actor that keeps notifying itself therefore cannot monopolize its thread.
+///   burst. Timers are checked in every time slice, however many messages are queued.
+/// - Futures spawned and notifications sent after the budget is spent start in the next time slice.
+///   An actor that keeps notifying itself therefore cannot monopolize its thread.
 /// - A [`FairHandle`](super::FairHandle) can stop or ping the actor without queueing behind its
 ///   mailbox.
 ///
@@ -53,15 +53,16 @@ pub struct FairContext<A: Actor<Context = Self>> {
     parts: ContextParts<A>,
     mailbox: Option<Mailbox<A>>,
     turn: Turn,
-    /// How long the first message of this turn had waited.
+    /// How long the first message of this time slice had waited.
     age: Cell<Option<Duration>>,
-    /// Its own address, from the end of a turn that was cut short to the next: an actor whose last
-    /// address is dropped ends, and what it was sent before is to be handled first.
+    /// The actor's own address, held from a spent time slice until the next one. Without it,
+    /// dropping the last other address would stop the actor with messages still queued.
     until_next_turn: RefCell<Option<Addr<A>>>,
 }
 
 impl<A: Actor<Context = Self>> FairContext<A> {
-    /// Creates a context that reads messages from `receiver` and limits each turn to `budget`.
+    /// Creates a context that reads messages from `receiver` and limits each time slice to
+    /// `budget`.
     pub fn with_receiver(receiver: AddressReceiver<A>, budget: Budget) -> Self {
         let mailbox = Mailbox::new(receiver);
         Self {
@@ -78,9 +79,9 @@ impl<A: Actor<Context = Self>> FairContext<A> {
         self.parts.set_mailbox_capacity(messages);
     }
 
-    /// Returns `true` if the budget of the current turn is spent.
+    /// Returns `true` if the budget of the current time slice is spent.
     ///
-    /// A long-running handler can check this and defer its remaining work to the next turn.
+    /// A long-running handler can check this and defer its remaining work to the next slice.
     pub fn is_spent(&self) -> bool {
         self.turn.is_spent()
     }
@@ -99,7 +100,7 @@ impl<A: Actor<Context = Self>> FairContext<A> {
         self.turn.begin();
     }
 
-    /// The turn's outcome, and how long its first message had waited.
+    /// Ends the time slice. Returns its outcome and how long its first message had waited.
     pub(super) fn end_turn(&self) -> (Ended, Option<Duration>) {
         (self.turn.end(), self.age.get())
     }
@@ -149,7 +150,7 @@ impl<A: Actor<Context = Self>> AsyncContext<A> for FairContext<A> {
         self.parts.wait(future);
     }
 
-    /// True too when the turn is spent: that is what ends it.
+    /// Also returns `true` once the budget is spent, which makes actix stop handling messages.
     fn waiting(&self) -> bool {
         if self.turn.is_spent() {
             self.until_next_turn.borrow_mut().get_or_insert_with(|| self.parts.address());
@@ -213,10 +214,10 @@ impl<A: Actor<Context = Self>> AsyncContextParts<A> for FairContext<A> {
     }
 }
 
-/// A message of an actor to itself: a step of its turn like any other.
+/// A message from an actor to itself. It counts against the budget like any other message.
 struct Notice<M>(Option<M>);
 
-/// The message is moved out of it, never pinned.
+/// The message is only moved, never pinned.
 impl<M> Unpin for Notice<M> {}
 
 impl<A, M> ActorFuture<A> for Notice<M>
@@ -240,7 +241,7 @@ where
     }
 }
 
-/// What was spawned when its turn was spent.
+/// A future that was spawned after the budget was spent, and starts in the next time slice.
 struct Postponed<A: Actor> {
     born: u64,
     future: Pin<Box<dyn ActorFuture<A, Output = ()>>>,
@@ -256,7 +257,7 @@ impl<A: Actor<Context = FairContext<A>>> ActorFuture<A> for Postponed<A> {
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
         if self.born == ctx.turn.number() && ctx.turn.is_spent() {
-            // The next turn comes without a waker: this one ended with its budget.
+            // No waker is needed, because a spent slice always schedules the next one.
             return Poll::Pending;
         }
         self.future.as_mut().poll(actor, ctx, cx)
@@ -267,7 +268,7 @@ impl<A: Actor<Context = FairContext<A>>> ActorFuture<A> for Postponed<A> {
 struct FairEnvelope<M: Message> {
     message: Option<M>,
     caller: Option<OneshotSender<M::Result>>,
-    /// By the coarse clock, which costs a third.
+    /// When the message was sent, on the coarse clock, which is three times cheaper to read.
     sent: Instant,
 }
 
@@ -305,7 +306,7 @@ where
     }
 }
 
-/// How many calls of [`give_way`] make a turn.
+/// The number of calls to [`give_way`] per yield.
 const CALLS_A_TURN: u32 = 32;
 
 /// Makes an actor with the standard actix context yield periodically.

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::budget::Ended;
 
-/// What an actor is told past its mailbox.
+/// A command that bypasses the actix mailbox.
 #[derive(Debug)]
 pub(super) enum Order {
     Stop,
@@ -33,16 +33,16 @@ pub struct FairHandle<A: Actor> {
 #[error("the actor has stopped")]
 pub struct Gone;
 
-/// The actor's end of a handle; by default nobody has the other.
+/// The actor's side of a [`FairHandle`]. The default value is not connected to a handle.
 #[derive(Debug, Default)]
 pub(super) struct ControlEnd {
-    /// `None` once nobody can give any more.
+    /// `None` once all handles have been dropped.
     pub(super) orders: Option<mpsc::UnboundedReceiver<Order>>,
     pub(super) stats: Arc<Recorder>,
 }
 
 impl<A: Actor> FairHandle<A> {
-    /// A handle on the actor at `addr`, and the lane that it is to have.
+    /// Creates a handle to the actor at `addr`, and the actor's side of that handle.
     pub(super) fn new(addr: Addr<A>) -> (Self, ControlEnd) {
         let (orders, receiver) = mpsc::unbounded_channel();
         let lane = ControlEnd { orders: Some(receiver), stats: Arc::default() };
@@ -59,17 +59,17 @@ impl<A: Actor> FairHandle<A> {
         self.addr
     }
 
-    /// Stops the actor at its next turn, ahead of any queued messages.
+    /// Stops the actor in its next time slice, ahead of any queued messages.
     ///
     /// The queued messages are dropped, and their senders receive a mailbox error.
     pub fn stop(&self) {
-        // One that has ended is stopped.
+        // Sending fails only if the actor has already stopped.
         let _ = self.orders.send(Order::Stop);
     }
 
     /// Checks that the actor is alive and that its thread is responsive.
     ///
-    /// Completes at the actor's next turn, ahead of any queued messages.
+    /// Completes in the actor's next time slice, ahead of any queued messages.
     ///
     /// # Errors
     ///
@@ -109,32 +109,33 @@ impl<A: Actor> fmt::Debug for FairHandle<A> {
 
 /// Scheduling statistics of a fair actor since it started.
 ///
-/// A turn is one uninterrupted run of the actor, limited by its [`Budget`](super::Budget).
+/// "Turn" here means a time slice: one uninterrupted run of the actor, limited by its
+/// [`Budget`](super::Budget).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TurnStats {
-    /// The number of turns.
+    /// The number of time slices.
     pub turns: u64,
-    /// The number of turns that ended because the budget was spent.
+    /// The number of time slices that ended because the budget was spent.
     pub spent: u64,
     /// The number of messages handled.
     pub messages: u64,
-    /// The largest number of messages handled in one turn.
+    /// The largest number of messages handled in one time slice.
     pub messages_max: u64,
-    /// The duration of the longest turn.
+    /// The duration of the longest time slice.
     pub longest: Duration,
-    /// How long the first message that the actor handled in its most recent turn had waited in the
-    /// mailbox. Accurate to a few milliseconds.
+    /// How long the first message of the most recent time slice had waited in the mailbox. Accurate
+    /// to a few milliseconds.
     pub queue_age: Duration,
     /// The largest `queue_age` seen so far.
     pub queue_age_max: Duration,
     /// The sum of `queue_age` over the `mailbox_turns`.
     pub queue_age_total: Duration,
-    /// The number of turns that took a message from the mailbox.
+    /// The number of time slices that took a message from the mailbox.
     pub mailbox_turns: u64,
 }
 
-/// The [`TurnStats`] of one actor, which is their only writer.
+/// Records the [`TurnStats`] of one actor. Only that actor writes to it.
 #[derive(Debug, Default)]
 pub struct Recorder {
     turns: AtomicU64,
@@ -150,7 +151,7 @@ pub struct Recorder {
 
 impl Recorder {
     pub(super) fn record(&self, turn: Ended, age: Option<Duration>) {
-        // One writer: what it reads is what it wrote.
+        // There is only one writer, so a separate load and store cannot lose an update.
         let add = |cell: &AtomicU64, n: u64| {
             cell.store(cell.load(Ordering::Relaxed) + n, Ordering::Relaxed);
         };

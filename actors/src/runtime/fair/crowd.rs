@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::task::AtomicWaker;
 
-/// Futures with a tag each, and the calls of those that were woken.
+/// A set of tagged futures, with a queue of those that were woken.
 pub(super) struct Crowd<F, T = ()> {
     members: Vec<Option<Member<F, T>>>,
     free: Vec<usize>,
@@ -23,11 +23,11 @@ struct Member<F, T> {
     call: Arc<Call<T>>,
 }
 
-/// Who was woken, and the task that polls the crowd.
+/// The queue of woken futures, and the waker of the task that polls the set.
 struct Woken<T> {
     calls: Mutex<VecDeque<Arc<Call<T>>>>,
     task: AtomicWaker,
-    /// Where wake-ups are timed, since when.
+    /// The origin of wake-up timestamps, or `None` if wake-ups are not timed.
     timed_since: Option<Instant>,
 }
 
@@ -37,15 +37,15 @@ impl<T> Woken<T> {
     }
 }
 
-/// Wakes one future of a crowd.
+/// The waker of one future in the set.
 pub(super) struct Call<T> {
     pub(super) tag: T,
     place: usize,
-    /// Whether it is among those that were woken: once is enough.
+    /// Whether this waker is already in the wake queue.
     is_queued: AtomicBool,
     woken_ns: AtomicU64,
     wakes: AtomicU32,
-    /// Gone with the crowd.
+    /// The wake queue, which is dropped with the set.
     woken: Weak<Woken<T>>,
 }
 
@@ -64,16 +64,16 @@ impl<T: Send + Sync + 'static> Wake for Call<T> {
     }
 }
 
-/// How a future was woken.
+/// The wake-ups of a future since its last poll.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WakeUps {
     pub(super) count: u32,
-    /// From the first of them to `now`.
+    /// The time since the first wake-up.
     pub(super) delay: Duration,
 }
 
 impl<F: Future, T: Send + Sync + 'static> Crowd<F, T> {
-    /// An empty one. To time wake-ups costs a look at the clock for each.
+    /// Creates an empty set. If `is_timed` is set, each wake-up costs a clock read.
     pub(super) fn new(is_timed: bool) -> Self {
         let woken = Woken {
             calls: Mutex::default(),
@@ -107,13 +107,13 @@ impl<F: Future, T: Send + Sync + 'static> Crowd<F, T> {
         call.wake();
     }
 
-    /// The task that polls the crowd is awake: futures that are woken need not wake it, which the runtime
-    /// would take for a wish to go on at once.
+    /// Unregisters the task's waker while the task runs. Waking a running task would make the
+    /// runtime poll it again immediately.
     pub(super) fn is_awake(&self) {
         drop(self.woken.task.take());
     }
 
-    /// The task goes to sleep, and `waker` wakes it; returns whether somebody was woken meanwhile.
+    /// Registers `waker` before the task sleeps. Returns `true` if a future is already woken.
     pub(super) fn sleeps(&self, waker: &Waker) -> bool {
         self.woken.task.register(waker);
         let is_woken = !self.woken.calls().is_empty();
@@ -123,18 +123,18 @@ impl<F: Future, T: Send + Sync + 'static> Crowd<F, T> {
         is_woken
     }
 
-    /// The call of the future that was woken first.
+    /// Pops the waker of the future that was woken first.
     pub(super) fn next_woken(&self) -> Option<Arc<Call<T>>> {
         self.woken.calls().pop_front()
     }
 
-    /// The calls of all that were woken, in their order, in place of what is in `calls`.
+    /// Replaces the contents of `calls` with all queued wakers, in wake order.
     pub(super) fn take_woken(&self, calls: &mut VecDeque<Arc<Call<T>>>) {
         calls.clear();
         std::mem::swap(&mut *self.woken.calls(), calls);
     }
 
-    /// How the future of `call` was woken since its last poll, which is to follow.
+    /// Takes a future's wake-up statistics. Call this just before polling the future.
     pub(super) fn wake_ups(&self, call: &Call<T>, now: Instant) -> WakeUps {
         let woken = Duration::from_nanos(call.woken_ns.load(Ordering::Relaxed));
         let since = self.woken.timed_since.map(|since| since + woken);
@@ -144,15 +144,16 @@ impl<F: Future, T: Send + Sync + 'static> Crowd<F, T> {
         }
     }
 
-    /// Polls the future of `call`; returns what it gives, and `None` where it is gone.
+    /// Polls the future that `call` belongs to. Returns `None` if it is no longer in the set.
     pub(super) fn poll(&mut self, call: &Arc<Call<T>>) -> Option<Poll<F::Output>> {
-        // From here on it may be woken again. What a waker wrote that came before is seen by the poll.
+        // Allow the future to be queued again. The swap also makes the writes that preceded earlier
+        // wake-ups visible to this poll.
         call.is_queued.swap(false, Ordering::AcqRel);
-        // A waker may outlive its future, whose place is another's then.
+        // A waker may outlive its future, whose index may since have been reused.
         let is_its = |member: &mut Member<F, T>| Arc::ptr_eq(&member.call, call);
         let place = self.members.get_mut(call.place);
         let mut member = place.and_then(|place| place.take_if(is_its))?;
-        // Out of the crowd while it is polled: one that panics is not polled again.
+        // The future is removed while it is polled, so that it is not polled again after a panic.
         self.len -= 1;
         let waker = Waker::from(call.clone());
         let output = member.future.as_mut().poll(&mut Context::from_waker(&waker));

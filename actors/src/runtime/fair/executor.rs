@@ -89,11 +89,11 @@ pub enum Refused {
 
 /// A single-threaded executor that shares its thread's time fairly among tenants.
 ///
-/// Tenants take turns, and each is charged for the time spent polling its futures (deficit round
-/// robin). A tenant therefore cannot increase its share with more futures, more messages or longer
-/// polls. When a mostly idle tenant gets work, it runs as soon as the current turn ends, however
-/// busy the other tenants are. A single poll cannot be preempted, but its full duration is charged
-/// to its tenant.
+/// Tenants run in rotation, and each is charged for the time spent polling its futures (deficit
+/// round robin). A tenant therefore cannot increase its share with more futures, more messages or
+/// longer polls. When a mostly idle tenant gets work, it runs as soon as the current time slice
+/// ends, however busy the other tenants are. A single poll cannot be preempted, but its full
+/// duration is charged to its tenant.
 ///
 /// The executor is cheap to clone. After the last clone is dropped, its futures keep running until
 /// they complete or the thread's runtime stops.
@@ -115,10 +115,10 @@ pub struct FairExecutor<K = Tenant> {
     ledger: Arc<Mutex<Ledger<K>>>,
 }
 
-/// What is to be run, and who runs it.
+/// Newly spawned futures, and the waker of the task that runs them.
 struct Spawned<K> {
     futures: Vec<(K, BoxedFuture)>,
-    /// Futures of each tenant, those included.
+    /// The number of unfinished futures per tenant, including those in `futures`.
     counts: HashMap<K, usize>,
     count: usize,
     tenant_max: usize,
@@ -236,7 +236,7 @@ impl<K: TenantKey> FairExecutor<K> {
 impl<K> Drop for Spawned<K> {
     fn drop(&mut self) {
         if let Some(task) = self.task.take() {
-            // Nobody can spawn any more: it ends.
+            // No handle is left, so wake the task to let it exit.
             task.wake();
         }
     }
@@ -254,7 +254,7 @@ impl<K> fmt::Debug for FairExecutor<K> {
     }
 }
 
-/// The futures of one tenant that were woken, and what they used since it was told.
+/// One tenant's woken futures, and its usage since the last flush to the ledger.
 struct RunQueue<K> {
     woken: VecDeque<Arc<Call<K>>>,
     usage: Usage,
@@ -266,29 +266,29 @@ impl<K> Default for RunQueue<K> {
     }
 }
 
-/// How often the ledger hears of what is used.
+/// How often usage is flushed to the ledger.
 const TELL_EVERY: Duration = Duration::from_millis(100);
 
 /// The task of an executor.
 struct Rounds<K> {
     crowd: Crowd<BoxedFuture, K>,
-    /// Of tenants with futures that were woken, or with usage to be told.
+    /// The run queues of tenants that have woken futures or unflushed usage.
     lanes: HashMap<K, RunQueue<K>>,
     round: RoundRobin<K>,
     woken: VecDeque<Arc<Call<K>>>,
     spawned: Weak<RefCell<Spawned<K>>>,
-    /// While there are futures, they may spawn others.
+    /// Keeps `spawned` alive while futures remain, because they may spawn more.
     kept: Option<Rc<RefCell<Spawned<K>>>>,
     ledger: Arc<Mutex<Ledger<K>>>,
     told: Instant,
-    /// Lanes that were left then.
+    /// The number of run queues left after the last flush.
     lanes_told: usize,
     streak: Streak,
     options: ExecutorOptions<K>,
 }
 
 impl<K: TenantKey> Rounds<K> {
-    /// Takes in what was spawned, and who was woken.
+    /// Moves newly spawned and woken futures into their tenants' run queues.
     fn collect(&mut self) {
         if let Some(spawned) = &self.kept {
             let futures = std::mem::take(&mut spawned.borrow_mut().futures);
@@ -309,7 +309,7 @@ impl<K: TenantKey> Rounds<K> {
         }
     }
 
-    /// One turn of the executor: it is spent while more is to be done.
+    /// Runs one time slice, until the budget is spent or no future is ready.
     fn turn(&mut self, cx: &mut Context<'_>) -> Ended {
         let began = Instant::now();
         let mut now = began;
@@ -322,7 +322,7 @@ impl<K: TenantKey> Rounds<K> {
             let turn_began = now;
             let mut is_over = false;
             while let Some(call) = self.lanes.get_mut(&tenant).and_then(|l| l.woken.pop_front()) {
-                // It pays as a socket would: the runtime counts what is done in a turn.
+                // Each poll consumes one unit of tokio's cooperative budget, as a socket read does.
                 if let Poll::Ready(unit) = poll_proceed(cx) {
                     unit.made_progress();
                 }
@@ -369,7 +369,7 @@ impl<K: TenantKey> Rounds<K> {
         }
     }
 
-    /// A future of `tenant` has ended.
+    /// Updates the counts after a future of `tenant` has completed.
     fn ended(&self, tenant: &K) {
         let Some(spawned) = &self.kept else { return };
         let mut spawned = spawned.borrow_mut();
@@ -382,7 +382,7 @@ impl<K: TenantKey> Rounds<K> {
         }
     }
 
-    /// Tells the ledger what was used, and forgets tenants that have nothing to do.
+    /// Flushes usage to the ledger, and removes the run queues of idle tenants.
     fn tell(&mut self) {
         if self.lanes.is_empty() {
             return;
@@ -405,7 +405,7 @@ impl<K> Drop for Rounds<K> {
             let mut spawned = spawned.borrow_mut();
             spawned.has_ended = true;
             let futures = std::mem::take(&mut spawned.futures);
-            // What is dropped may try to spawn.
+            // Release the borrow first, because a future's destructor may try to spawn.
             drop(spawned);
             drop(futures);
         }
@@ -425,13 +425,14 @@ impl<K: TenantKey> Future for Rounds<K> {
             this.kept = this.spawned.upgrade();
         }
         if let Some(spawned) = &this.kept {
-            // What is spawned in this turn is seen in it: to be woken for it would be a wish to go on at once.
+            // This slice collects new futures itself. A wake-up from `spawn` would only make the
+            // runtime poll the task again immediately.
             spawned.borrow_mut().task = None;
         }
         let turn = this.turn(cx);
         let is_more = turn.is_spent || this.crowd.sleeps(cx.waker());
         this.streak.add(Ended { is_spent: is_more, ..turn });
-        // Many names that come and go are told of before they are many more.
+        // Flush early if short-lived tenants pile up, to bound the number of run queues.
         let are_many = this.lanes.len() > TENANTS_IDLE_MAX.max(2 * this.lanes_told);
         if !is_more || this.told.elapsed() >= TELL_EVERY || are_many {
             this.tell();
@@ -446,7 +447,7 @@ impl<K: TenantKey> Future for Rounds<K> {
         if this.crowd.len() > 0 {
             return Poll::Pending;
         }
-        // Nothing is left to run: only who can spawn keeps it.
+        // No futures remain, so only the handles keep the executor alive.
         this.kept = None;
         if this.spawned.strong_count() == 0 { Poll::Ready(()) } else { Poll::Pending }
     }

@@ -1,4 +1,4 @@
-//! The future that runs a fair actor turn by turn, and restarts it after a panic.
+//! The future that runs a fair actor in time slices, and restarts it after a panic.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -33,7 +33,7 @@ impl Default for Restarts {
     }
 }
 
-/// Begins an actor again, if it can be.
+/// Restarts an actor. Returns `false` if it cannot be restarted.
 type Restart<A> = fn(&mut ContextFut<A, FairContext<A>>) -> bool;
 
 /// A future that runs a fair actor, and completes when the actor stops.
@@ -45,7 +45,7 @@ pub struct FairLife<A: Actor<Context = FairContext<A>>> {
     lane: ControlEnd,
     streak: Streak,
     restarts: Option<(Restarts, Restart<A>)>,
-    /// Of the present count.
+    /// The start of the window in which restarts are currently counted.
     since: Instant,
     count: u32,
 }
@@ -93,7 +93,7 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
 
     fn obey(&mut self, cx: &mut Context<'_>) {
         while let Some(orders) = &mut self.lane.orders {
-            // Also when another future of this task has used its cooperative budget.
+            // Receive commands even if another future has used up this task's cooperative budget.
             let mut next = unconstrained(poll_fn(|cx| orders.poll_recv(cx)));
             match Pin::new(&mut next).poll(cx) {
                 Poll::Pending => break,
@@ -105,7 +105,7 @@ impl<A: Actor<Context = FairContext<A>>> FairLife<A> {
         }
     }
 
-    /// Whether the actor lives again after a panic.
+    /// Tries to restart the actor after a panic. Returns `true` on success.
     fn lives_again(&mut self) -> bool {
         let Some((restarts, restart)) = self.restarts else { return false };
         if self.since.elapsed() >= restarts.within {
@@ -150,7 +150,7 @@ impl<A: Actor<Context = FairContext<A>>> Future for FairLife<A> {
                 Poll::Pending
             }
             Err(reason) => {
-                // Nothing of it is polled any more, not even when it is dropped.
+                // Terminate the actor so that it is not polled again, even on drop.
                 this.life.ctx().terminate();
                 std::panic::resume_unwind(Box::new(reason))
             }

@@ -3,8 +3,8 @@
 //!
 //! actix processes a mailbox until it is empty, and a set of futures polls every future that is
 //! ready. As long as there is work, nothing else on the thread runs, not even timers and sockets.
-//! The types here work in turns instead. Each turn has a [`Budget`] of steps and time. When the
-//! budget is spent, the task yields to the runtime and continues in its next turn.
+//! The types here work in time slices instead. Each slice has a [`Budget`] of steps and time. When
+//! the budget is spent, the task yields to the runtime and continues in its next slice.
 //!
 //! - [`FairContext`] is an actor context with a budget, and [`StartFair`] starts actors that use
 //!   it.

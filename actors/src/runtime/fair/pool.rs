@@ -32,7 +32,7 @@ use crate::runtime::guard::guarded;
 /// ```
 pub struct BlockingPool<K: TenantKey = Tenant>(Arc<Owner<K>>);
 
-/// Lets the threads end with the last handle.
+/// Closes the pool when the last handle is dropped, so that the threads exit.
 struct Owner<K: TenantKey>(Arc<Shared<K>>);
 
 struct Shared<K> {
@@ -44,7 +44,7 @@ struct Shared<K> {
 
 struct State<K> {
     waiting: HashMap<K, VecDeque<Task>>,
-    /// All of them.
+    /// The number of queued tasks across all tenants.
     count: usize,
     round: RoundRobin<K>,
     threads: usize,
@@ -52,7 +52,7 @@ struct State<K> {
     is_closed: bool,
 }
 
-/// Runs unless nobody waits for it any more; returns whether it did.
+/// Runs the work unless its caller has given up. Returns `true` if the work ran.
 type Task = Box<dyn FnOnce() -> bool + Send>;
 
 impl<K: TenantKey> BlockingPool<K> {
@@ -135,7 +135,7 @@ impl<K: TenantKey> Shared<K> {
         match thread.spawn(move || shared.work()) {
             Ok(_) => Ok(()),
             Err(_) if state.threads > 1 => {
-                // Fewer threads than there may be do it later.
+                // One of the existing threads will run the task later.
                 state.threads -= 1;
                 Ok(())
             }
@@ -149,14 +149,15 @@ impl<K: TenantKey> Shared<K> {
         }
     }
 
-    /// The life of a thread.
+    /// Runs the main loop of a pool thread.
     fn work(&self) {
         let mut state = self.state();
         loop {
             if let Some((tenant, task)) = state.next() {
                 drop(state);
                 let began = Instant::now();
-                // What it leaves may panic when it is dropped, and this thread serves others.
+                // Dropping the closure or its result may panic, which must not kill this shared
+                // thread.
                 let has_run = guarded(task).unwrap_or(true);
                 let busy = began.elapsed();
                 if has_run {
@@ -185,7 +186,7 @@ impl<K: TenantKey> Shared<K> {
 }
 
 impl<K: TenantKey> State<K> {
-    /// The next task of the tenant whose turn it is.
+    /// Pops a task of the next tenant in the rotation.
     fn next(&mut self) -> Option<(K, Task)> {
         let (tenant, _) = self.round.begin()?;
         let tasks = self.waiting.get_mut(&tenant)?;
@@ -195,7 +196,7 @@ impl<K: TenantKey> State<K> {
         if !is_more {
             self.waiting.remove(&tenant);
         }
-        // Others of it may run beside this one: what they take is charged when they end.
+        // A tenant's tasks may run concurrently, so each is charged only when it finishes.
         self.round.end(&tenant, Duration::ZERO, is_more);
         Some((tenant, task))
     }
@@ -296,7 +297,7 @@ mod tests {
             let barrier = barrier.clone();
             pool.run('a', 1, move || barrier.wait().is_leader())
         };
-        // Each waits for the two others: two threads would wait indefinitely.
+        // Each task waits for two others, so a pool of two threads would deadlock.
         let all: Vec<_> = (0..9).map(|_| meet()).collect();
         for met in all {
             met.await.unwrap();

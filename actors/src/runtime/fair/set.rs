@@ -52,7 +52,7 @@ impl<F: Future> TenantSet<F> {
         Self::with_budget(Budget::default())
     }
 
-    /// Creates an empty set that limits each turn to `budget`.
+    /// Creates an empty set that limits each time slice to `budget`.
     pub fn with_budget(budget: Budget) -> Self {
         Self { crowd: Crowd::new(false), turn: Turn::new(budget), streak: Streak::new(budget) }
     }
@@ -82,7 +82,7 @@ impl<F: Future> Stream for TenantSet<F> {
             return Poll::Ready(None);
         }
         this.crowd.is_awake();
-        // What was returned before belongs to the same turn, until there was nothing to return.
+        // A time slice spans several calls, and ends only when the stream returns `Pending`.
         if !this.turn.is_running() {
             if this.streak.gives_way(cx) {
                 return Poll::Pending;

@@ -9,7 +9,7 @@ use super::context::FairContext;
 use super::control::{ControlEnd, FairHandle};
 use super::life::{FairLife, Restarts};
 
-/// Messages that wait before senders do, as in actix.
+/// The number of messages that can be queued before senders wait, as in actix.
 const CAPACITY: usize = 16;
 
 /// An extension trait that starts actors whose context is a [`FairContext`].
@@ -69,7 +69,7 @@ pub trait StartFair: Actor<Context = FairContext<Self>> {
 
 impl<A: Actor<Context = FairContext<A>>> StartFair for A {}
 
-/// What an actor needs that others know already.
+/// The parts needed to start an actor whose handle already exists.
 struct Seed<A: Actor<Context = FairContext<A>>> {
     receiver: channel::AddressReceiver<A>,
     lane: ControlEnd,

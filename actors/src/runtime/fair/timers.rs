@@ -8,8 +8,8 @@ use actix::prelude::*;
 use actix_rt::time::{Instant, Sleep, sleep_until};
 use tokio::task::coop::unconstrained;
 
-/// A time-out that the other futures of an actor cannot keep from being looked at: by tokio's
-/// cooperative budget, one that reads a busy socket could.
+/// A timeout that ignores tokio's cooperative budget, so that a future reading a busy socket cannot
+/// starve it.
 struct Timeout(Pin<Box<Sleep>>);
 
 impl Timeout {
@@ -22,17 +22,17 @@ impl Timeout {
     }
 }
 
-/// Later than any program runs.
+/// A duration longer than any program runs.
 const FAR: Duration = Duration::from_secs(30 * 365 * 86_400);
 
-/// `after` from `now`, for any duration.
+/// Returns `now + after`, capped to avoid overflow.
 pub(super) fn later(now: Instant, after: Duration) -> Instant {
     now + after.min(FAR)
 }
 
-/// What a timer does.
+/// The callback of a one-shot timer.
 type Call<A> = Box<dyn FnOnce(&mut A, &mut <A as Actor>::Context)>;
-/// The same at each tick.
+/// The callback of an interval timer.
 type CallEach<A> = Box<dyn FnMut(&mut A, &mut <A as Actor>::Context)>;
 
 /// Calls a function once.
@@ -91,16 +91,16 @@ impl<A: Actor> ActorFuture<A> for Every<A> {
         let next = next_tick(self.timeout.0.deadline(), self.period, Instant::now());
         self.timeout.0.as_mut().reset(next);
         if self.timeout.poll(cx).is_ready() {
-            // The call took as long as a period: once more, but after others.
+            // The next tick is already due. Let other futures run first.
             cx.waker().wake_by_ref();
         }
         Poll::Pending
     }
 }
 
-/// The first tick after `now`, by the beat of the one that was at `last`: what was missed is missed.
+/// Returns the first tick after `now` that is in phase with `last`. Missed ticks are skipped.
 fn next_tick(last: Instant, period: Duration, now: Instant) -> Instant {
-    // A period of nothing would tick without an end.
+    // A zero period would cause a busy loop.
     let period = period.max(Duration::from_millis(1));
     let late = now.saturating_duration_since(last);
     let into = u64::try_from(late.as_nanos() % period.as_nanos()).unwrap_or(0);

@@ -15,7 +15,7 @@ use crate::store::Standing;
 
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    /// How often each job was begun, and how many of its attempts did not count.
+    /// For each job, the number of starts, and the number of attempts that did not count.
     begun: BTreeMap<JobId, (u32, u32)>,
 }
 

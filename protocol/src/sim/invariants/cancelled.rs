@@ -17,7 +17,7 @@ use crate::store::Standing;
 
 #[derive(Debug, Default)]
 pub(super) struct CancelledJobs {
-    /// By which token each ran when it was cancelled, if it did.
+    /// For each cancelled job, the token of the attempt that was running at the time, if any.
     ran_by: BTreeMap<JobId, Option<FencingToken>>,
 }
 

@@ -1,7 +1,8 @@
 //! Checks that a crash is never charged to a job that ran alongside another job.
 //!
-//! Messages to actors run beside everything. A crash during several starts is therefore charged too, but
-//! only to a job or message that was also running in an earlier crash.
+//! Actor messages always run concurrently with other work. A crash with several attempts running
+//! can therefore be charged too, but only to a job or message that was also running in an earlier
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::sim::world::{Step, World};
 
 #[derive(Debug, Default)]
 pub(super) struct ChargedAlone {
-    /// The jobs that each node ran when it was seen last.
+    /// The jobs that each node was running at its last check.
     ran: BTreeMap<NodeId, Vec<JobId>>,
     /// The jobs and messages that were running when a lease ended.
     suspects: BTreeSet<JobId>,

@@ -11,16 +11,16 @@ use crate::sim::world::World;
 
 type Present = BTreeMap<NodeId, (GenerationAt, Incarnation, MemberState)>;
 
-/// Who is really there: the running nodes that were not told to leave, as they see themselves.
+/// Returns the true membership: the own record of every running node that is not leaving.
 fn present(world: &World) -> Present {
     let up = world.hosts().iter().filter(|host| host.machines.is_some() && !host.leaving);
     up.map(|host| (host.id.clone(), host.me().precedence())).collect()
 }
 
-/// Whether every running node sees exactly who is there, all alive, and has nothing against anyone.
+/// Checks that every running node sees exactly the true membership, and suspects no member.
 ///
 /// # Errors
-/// The first difference, in words.
+/// Returns a description of the first difference.
 pub fn converged(world: &World) -> Result<(), String> {
     let truth = present(world);
     for host in world.hosts().iter().filter(|host| host.machines.is_some() && !host.leaving) {

@@ -1,7 +1,7 @@
 //! Checks the guarantees of debouncing: the runs of a key never overlap, the last arguments are
 //! never lost, and enqueues during a run cause exactly one more run.
 //!
-//! That the last job does run in the end is checked by [`settled`](super::settled).
+//! [`settled`](super::settled) checks that the last job eventually runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use crate::store::Standing;
 
 #[derive(Debug, Default)]
 pub(super) struct DebouncedJobs {
-    /// In the order of their inserts.
+    /// The jobs of each debounce key, in insertion order.
     jobs: BTreeMap<(HandlerName, Tenant, Arc<str>), Vec<JobId>>,
-    /// The jobs that have died in a run of their own, each with the job that has replaced it since.
+    /// The jobs that ran and failed permanently, each with the job that has replaced it since, if
+    /// any.
     died: Died,
 }
 
@@ -59,8 +60,8 @@ impl Invariant for DebouncedJobs {
     }
 }
 
-/// Checks that a job which has died in its own run is replaced by the first newer job that reaches the
-/// front of its key, at that moment, and by no other.
+/// Checks the replacement of jobs that ran and failed permanently. Each must be replaced by the
+/// first newer job to reach the front of its key, as soon as that happens.
 fn check_dead(jobs: &[(JobId, Standing)], died: &mut Died) -> Result<(), String> {
     let front = jobs.iter().position(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     for (nth, (job, own)) in jobs.iter().enumerate() {
@@ -68,7 +69,7 @@ fn check_dead(jobs: &[(JobId, Standing)], died: &mut Died) -> Result<(), String>
         if by.is_none()
             && let Some(front) = front.filter(|front| nth < *front)
         {
-            // One request can insert several jobs, which reach the front in turn.
+            // One request can insert several jobs, which reach the front one after another.
             let is_waiting = |(_, it): &&(JobId, Standing)| !it.state.is_final();
             let mut newer = jobs[nth + 1..=front].iter().filter(is_waiting).map(|(job, _)| *job);
             *by = newer.find(|job| own.replaced_by == Some(*job)).or(Some(jobs[front].0));
@@ -101,7 +102,7 @@ fn check_key(jobs: &[(JobId, Standing)], died: &Died) -> Result<(), String> {
     let leaders = jobs.iter().filter(|(_, it)| it.replaced_by.is_none() && !it.state.is_final());
     match leaders.collect::<Vec<_>>()[..] {
         [] | [_] => Ok(()),
-        // The first one has been claimed, and the second one never.
+        // Two jobs are allowed if the first has been claimed and the second never has.
         [(_, first), (_, second)]
             if first.token.0 > 0 && (second.state, second.token.0) == (JobState::Scheduled, 0) =>
         {

@@ -67,7 +67,7 @@ impl Invariant for Epochs {
                 view.present.remove(&member.id);
             }
         }
-        // Incarnations move without an event: subscribers have no use for them.
+        // Ignore incarnations, which change without an event because subscribers do not need them.
         let seen = |m: &Member| (m.id.clone(), m.generation_at(), m.state, m.steal, m.tags.clone());
         let added_up: Vec<_> = view.present.values().map(seen).collect();
         let snapshot: Vec<_> = members.iter().map(seen).collect();

@@ -13,7 +13,7 @@ use crate::store::clock::DueTime;
 
 #[derive(Debug, Default)]
 pub(super) struct ExpiredJobs {
-    /// When each expires that was never started.
+    /// The expiry time of each job that has never started.
     unstarted: BTreeMap<JobId, DueTime>,
 }
 

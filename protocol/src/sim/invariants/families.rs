@@ -1,4 +1,4 @@
-//! Checks that a family is undone as a whole.
+//! Checks that a family is unwound as a whole.
 //!
 //! - No attached descendant of a flow starts once the flow's compensations are enqueued.
 //! - A compensation starts after the flow's descendants and their compensations have finished, and while

@@ -1,15 +1,15 @@
-//! Checks that due jobs start, and that a limit's places go to the higher priorities.
+//! Checks that due jobs start, and that a limit's permits go to the higher priorities.
 //!
-//! A job *can start* while it is due and some node that has no obstacle to it keeps a slot free. It
-//! must not stay so for [`STARTS_WITHIN`] while either of these holds:
+//! A job is *startable* while it is due and some node has a free slot and no obstacle for it. A job
+//! must not stay startable for [`STARTS_WITHIN`] while either of these holds:
 //!
-//! - Its limits have room, and no job of its priority or a higher one starts in its place. Room that
-//!   running nodes merely hold by a claim counts as free.
+//! - Its limits have free permits, and no job of equal or higher priority starts instead. Permits
+//!   that live nodes hold only for unstarted claims count as free.
 //! - Jobs of a lower priority keep starting under one of its limits, and none of its own priority does.
 //!
-//! An actor's message needs no slot, only a host without limits of its own.
+//! An actor's message needs no slot, only a host without per-node limits.
 //!
-//! After a fault, the time begins only when the mesh has had [`RECOVERY`] to notice it.
+//! After a fault, the check is suspended for [`RECOVERY`], so that the mesh can notice the fault.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,10 +24,12 @@ use crate::sim::world::{Invariant, Step, World};
 use crate::store::gates::{Gate, Names};
 use crate::time::Instant;
 
-/// Covers a lane that is being overtaken (2 s), and then a poll with its jitter.
+/// The deadline for a startable job. It covers a lane being overtaken (2 s), plus one poll with
+/// jitter.
 const STARTS_WITHIN: Duration = Duration::from_millis(3_500);
 
-/// Covers the fallback poll of a node that has missed every nudge.
+/// The grace period after a fault. It covers the fallback poll of a node that has missed every
+/// nudge.
 const RECOVERY: Duration = Duration::from_secs(12);
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(250);
@@ -35,7 +37,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 /// Every eighth claim takes the lowest priority, so a job may be overtaken now and then.
 const OVERTAKEN_MAX: u32 = 2;
 
-/// When a job of each priority last began.
+/// The time of the latest job start, by priority.
 #[derive(Debug, Default)]
 struct Begins(BTreeMap<i16, Instant>);
 
@@ -49,7 +51,7 @@ impl Begins {
 #[derive(Debug, Default)]
 struct Waiting {
     since: Instant,
-    /// When each scope's limit last had no room for it.
+    /// When each scope's limit last had no permit for the job.
     closed_at: [Instant; 4],
     overtaken: u32,
 }
@@ -57,7 +59,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(super) struct DueJobsStart {
     sampled_at: Instant,
-    /// No time before this counts.
+    /// The end of the grace period after the latest fault.
     recovered_at: Instant,
     processes: BTreeMap<HostIx, u64>,
     free_since: BTreeMap<HostIx, Instant>,

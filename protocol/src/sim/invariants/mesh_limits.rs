@@ -1,5 +1,5 @@
-//! Checks the limits over the whole mesh: concurrency on the handlers that are really polled, and
-//! rates on the starts in the store.
+//! Checks mesh-wide limits. Concurrency is measured on the handlers that are actually polled, and
+//! rates on the starts recorded in the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,16 @@ use crate::store::Standing;
 use crate::store::gates::{Gate, Names};
 use crate::store::mesh_limits::Limit;
 
-/// A run lasts from the first poll of its handler to the last. A paused node may yet poll a handler
-/// again, so each poll extends its run over the runs that have begun since the previous poll.
+/// Checks mesh-wide concurrency limits.
+///
+/// A run lasts from its handler's first poll to its last. A paused node may poll a handler again
+/// later, so each poll marks its run as overlapping all runs that started since its previous poll.
 #[derive(Debug, Default)]
 pub(super) struct MeshConcurrency {
-    /// For each run of a gate, in the order of their first polls, how many runs there were then, and
-    /// the limit of that time. It is `None` for a run that began before a changed limit had to apply.
+    /// For each run of a gate, in start order: the number of concurrent runs and the limit when it
+    /// started. The entry is `None` if the run started before a changed limit had to take effect.
     overlaps: BTreeMap<Gate, Vec<Option<(u32, u32)>>>,
-    /// How many runs of the gate had begun at the previous poll of a run.
+    /// For each run, how many runs of the gate had started at its previous poll.
     seen: BTreeMap<(Claim, Gate), usize>,
 }
 
@@ -59,8 +61,8 @@ impl Invariant for MeshConcurrency {
     }
 }
 
-/// No span of time has more starts than the rate allows in it, plus the burst. A start that is undone
-/// does not count.
+/// Checks that no time window has more starts than the rate plus the burst allows. A start that is
+/// undone does not count.
 #[derive(Debug, Default)]
 pub(super) struct MeshRates {
     jobs: BTreeMap<JobId, Arc<JobSpec>>,

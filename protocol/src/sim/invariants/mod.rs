@@ -1,4 +1,4 @@
-//! The invariants that the simulator checks after every step, one per file.
+//! The invariants that the simulator checks after every event, one per file.
 
 use crate::sim::world::Invariant;
 
@@ -40,7 +40,7 @@ mod unique_tokens;
 pub use converged::converged;
 pub use nothing_lost::{finished, settled};
 
-/// Every rule of jobs.
+/// Returns all job invariants.
 pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<attempts::Attempts>::default(),
@@ -75,7 +75,7 @@ pub(super) fn of_jobs() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Every rule of membership.
+/// Returns all membership invariants.
 pub(super) fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(bounds::Bounds),

@@ -63,7 +63,7 @@ fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bo
         return false;
     };
     let Some(new) = request.jobs.iter().find(|new| new.spec.id == *job) else { return false };
-    // What it depends on may have failed before.
+    // A job is inserted as cancelled if a prerequisite has already failed.
     let has_failed = after.state == JobState::Cancelled
         && new.spec.terms.prerequisites().iter().any(|other| other.must_succeed);
     let unclaimed = matches!(after.state, JobState::Scheduled | JobState::Queued) || has_failed;
@@ -78,8 +78,8 @@ fn is_insert(applied: &Applied, job: &JobId, after: &Standing, floor: u64) -> bo
     }
 }
 
-/// Whether a change is allowed that leaves a debounced job replaced. `DebouncedJobs` checks the
-/// replacement.
+/// Returns `true` if this change to a replaced debounced job is allowed. `DebouncedJobs` checks the
+/// replacement itself.
 fn is_replaced(
     applied: &Applied,
     job: &JobId,
@@ -95,14 +95,14 @@ fn is_replaced(
         (JobState::Running, JobState::Scheduled) => ends_as(JobState::Failed),
         (JobState::Running, JobState::Dead) => ends_as(JobState::Dead),
         (JobState::Dead, JobState::Dead) => is_unowned,
-        // It gets an outcome, is cancelled, or is replaced while it waits.
+        // A waiting job can get an outcome, be cancelled or be replaced.
         (JobState::Scheduled, state) if state.is_final() => is_unowned,
         (state, JobState::Scheduled) => !state.is_final() && is_unowned,
         _ => false,
     }
 }
 
-/// Whether a claim has parked a queued job for a mesh-wide limit.
+/// Returns `true` if a claim has parked a queued job for a mesh-wide limit.
 fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standing) -> bool {
     matches!(applied.call, Call::Claim(_) | Call::Host(Request::Claim(_)))
         && !world.limit_rules().is_empty()
@@ -110,7 +110,7 @@ fn is_parked(world: &World, applied: &Applied, before: &Standing, after: &Standi
         && *before == Standing { state: JobState::Queued, ..after.clone() }
 }
 
-/// Whether the job ends where another one fails.
+/// Returns `true` if the job has a prerequisite that must succeed.
 fn depends(world: &World, job: &JobId) -> bool {
     let needs = |terms: &Terms| terms.prerequisites().iter().any(|other| other.must_succeed);
     world.terms_of(job).is_some_and(needs)
@@ -121,7 +121,8 @@ fn has_failed_with_another(before: &Standing, after: &Standing) -> bool {
         && *after == Standing { state: JobState::Cancelled, ..before.clone() }
 }
 
-/// Whether the job may expire, and the request ends those that do: no other end comes of it then.
+/// Returns `true` if the request has expired the job: the job has a deadline, and was cancelled by
+/// a kind of request that processes expiries.
 fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> bool {
     world.terms_of(job).is_some_and(|terms| terms.expires.is_some())
         && (matches!(
@@ -135,7 +136,7 @@ fn expires(world: &World, applied: &Applied, job: &JobId, before: &Standing) -> 
         })
 }
 
-/// Whether the request has inserted a job with the unique key of `job`.
+/// Returns `true` if the request has inserted a job with the unique key of `job`.
 fn takes_its_key(world: &World, applied: &Applied, job: &JobId) -> bool {
     let key = || world.terms_of(job)?.unique.as_ref();
     let mut keys = applied.inserted().into_iter().filter_map(|spec| spec.terms.unique.as_ref());
@@ -175,7 +176,7 @@ fn is_allowed(
         }
         Call::Start(_, request) | Call::Host(Request::Start(request)) => {
             let node = &request.owner.node;
-            // Or back to its queue, which is paused.
+            // The job starts, or is requeued if its queue is paused.
             holds(&request.claims, &request.owner)
                 && live(&request.owner)
                 && (becomes(JobState::Running, Some(node), 0) || becomes(JobState::Queued, None, 1))
@@ -244,14 +245,14 @@ fn is_allowed(
     }
 }
 
-/// Whether the job of a node whose lease has ended is free to be claimed, now or later.
+/// Returns `true` if the change correctly releases a job whose node's lease has ended.
 fn is_orphaned(before: &Standing, after: &Standing, node: &NodeId) -> bool {
     before.owner.as_ref() == Some(node)
         && after.owner.is_none()
         && after.token.0 == before.token.0 + 1
         && match after.state {
             JobState::Queued | JobState::Dead => true,
-            // After a pause, if it ran; or not at all, if somebody has cancelled it then.
+            // A job that was running is retried after a backoff, unless it was cancelled meanwhile.
             JobState::Failed | JobState::Cancelled => before.state == JobState::Running,
             _ => false,
         }
@@ -261,8 +262,8 @@ fn is_live(leases: &[LeaseRow], owner: &Owner) -> bool {
     leases.iter().any(|lease| lease.owner == *owner)
 }
 
-/// A child is inserted by its parent's owner. Only the failure of an ancestor cancels it, and only
-/// that of its flow inserts a compensation.
+/// Returns `true` if the job's family explains the change. A parent's owner may insert a child, an
+/// ancestor's failure may cancel it, and a flow's failure may insert a compensation.
 fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
     let Some((parent, tie)) = world.with_jobs().store.tied.get(&change.job) else { return false };
     let (Some(standing), Some(after)) = (world.standing_of(parent), &change.after) else {
@@ -289,8 +290,10 @@ fn follows_parent(world: &World, applied: &Applied, change: &Change) -> bool {
     }
 }
 
-/// A turn changes only the messages and timers of its actor, and inserts only the jobs that it names. It
-/// needs a lease, and finishes nothing without its running leader.
+/// Returns `true` if a valid turn explains the change.
+///
+/// A turn changes only its actor's messages and timers, and inserts only the jobs that it names. It
+/// needs a lease, and its leader must still be running.
 fn is_in_turn(world: &World, applied: &Applied, Change { job, before, after }: &Change) -> bool {
     use JobState::{Cancelled, Claimed, Failed, Queued, Running, Scheduled, Succeeded};
     let Some(spec) = world.with_jobs().store.hosted.get(job) else { return false };
@@ -329,7 +332,7 @@ fn is_in_turn(world: &World, applied: &Applied, Change { job, before, after }: &
             turn.leader.is_some() && turn.followers.iter().any(|it| it.0 == *job)
         }
         (Some(Scheduled | Queued | Claimed), None) => spec.is_timer() && applied.ends_timer(job),
-        // A timer's message takes its place at the front.
+        // A fired timer's message displaces this job from the front.
         (Some(Queued), Some(Scheduled)) => turn.fires.is_some(),
         (Some(Claimed | Running), Some(Scheduled | Cancelled)) => {
             turn.fires.is_some() && is_own(before) && has_new_token

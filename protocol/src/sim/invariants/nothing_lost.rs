@@ -39,18 +39,19 @@ impl Invariant for NothingLost {
     }
 }
 
-/// Whether every job that clients want done has ended, and its client was told so, once, and as it is
-/// on record.
+/// Checks that every submitted job has finished, and that its client received the stored outcome
+/// exactly once.
 ///
 /// # Errors
-/// The first that has not, in words.
+/// Returns a description of the first job that fails the check.
 pub fn settled(world: &mut World) -> Result<(), String> {
     let wanted: Vec<_> = world.wanted().map(|(job, wanted)| (*job, wanted.clone())).collect();
     for (job, wanted) in wanted {
         let row = world.row_of(wanted.awaits);
         let recorded = row.as_ref().and_then(|row| row.recorded.clone());
         let standing = world.standing_of(&job);
-        // Submitted twice, it may be there although its client awaits another.
+        // A job that was submitted twice may be stored even though its client awaits a different
+        // job.
         let has_ended = standing.as_ref().is_none_or(|standing| standing.state.is_final());
         if wanted.unknown || recorded.is_none() || wanted.outcome != recorded || !has_ended {
             return Err(format!("{job} is {standing:?}, {row:?}; its client: {wanted:?}"));
@@ -63,7 +64,7 @@ pub fn settled(world: &mut World) -> Result<(), String> {
 /// has lost its insert. Unlike [`settled`], this can hold after a loss of commits.
 ///
 /// # Errors
-/// A description of the first job that has not finished.
+/// Returns a description of the first job that has not finished.
 pub fn finished(world: &World) -> Result<(), String> {
     for (job, wanted) in world.wanted() {
         match world.standing_of(&wanted.awaits) {

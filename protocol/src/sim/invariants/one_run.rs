@@ -14,7 +14,7 @@ use crate::sim::world::Step;
 
 #[derive(Debug, Default)]
 pub(super) struct OneRun {
-    /// The token of the run that was begun last.
+    /// The token of each job's most recently started run.
     begun: BTreeMap<JobId, FencingToken>,
 }
 

@@ -19,7 +19,7 @@ impl Invariant for PausedQueues {
             let before = change.before.as_ref();
             let was_held = before.is_some_and(|before| before.owner.is_some());
             let is_given = after.state == JobState::Claimed && !was_held;
-            // One that runs may be marked as cancelled.
+            // Marking a running job as cancelled changes its row, but is not a start.
             let ran = before.is_some_and(|before| before.state == JobState::Running);
             let is_started = after.state == JobState::Running && !ran;
             if (is_started || is_given) && world.is_held_back(&change.job) {

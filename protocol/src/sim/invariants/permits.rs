@@ -1,5 +1,6 @@
-//! Checks that permits never exceed the deque's capacity, counting those for queued jobs, offered
-//! jobs, inserts, prefetching and stealing. Only recovered orphan claims may exceed it.
+//! Checks that the space in use never exceeds the deque's capacity. This counts the space for
+//! queued jobs, offered jobs, inserts, prefetching and stealing. Only recovered orphan claims may
+//! exceed the capacity.
 //!
 //! See `jobs::deque` and invariant 5 in `ARCHITECTURE.md`.
 
@@ -11,7 +12,8 @@ use crate::sim::world::Step;
 
 #[derive(Debug, Default)]
 pub(super) struct Permits {
-    /// What each process could use after its last step, and how many jobs it has readopted.
+    /// For each host: its process number, the space that it was allowed after its last event, and
+    /// the number of jobs that it has readopted.
     used: BTreeMap<HostIx, (u64, usize, u64)>,
 }
 
@@ -28,7 +30,7 @@ impl Invariant for Permits {
         let (permits, capacity, readopted) =
             (jobs.permits(), jobs.deque_capacity(), jobs.readopted());
         let used: usize = permits.iter().sum();
-        // A step may give out permits before it lowers the capacity.
+        // One event may reserve space and then lower the capacity.
         let before = self.used.insert(step.host, (host.process, used.max(capacity), readopted));
         let (used_before, readopted_before) = match before {
             Some((process, used, readopted)) if process == host.process => (used, readopted),

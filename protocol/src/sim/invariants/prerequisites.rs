@@ -13,9 +13,9 @@ use crate::sim::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct Prerequisites {
-    /// By the job that waits.
+    /// The prerequisites of each job.
     awaited: BTreeMap<JobId, Vec<Prerequisite>>,
-    /// How each job has ended for the first time.
+    /// The first final state that each job reached.
     ended: BTreeMap<JobId, JobState>,
 }
 
@@ -57,7 +57,8 @@ impl Invariant for Prerequisites {
             let awaited = spec.terms.prerequisites().iter().copied().filter(is_there);
             self.awaited.insert(spec.id, awaited.collect());
         }
-        // Ends first: one claim may expire a job and start what waited for it, and its changes have no order.
+        // Record finished jobs first. One claim may expire a job and start its dependant, and the
+        // changes are unordered.
         let states =
             applied.changes.iter().filter_map(|it| Some((it.job, it.after.as_ref()?.state)));
         for (job, state) in states.clone().filter(|(_, state)| state.is_final()) {

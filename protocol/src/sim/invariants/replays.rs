@@ -1,5 +1,6 @@
-//! Checks that suspension is invisible. Once a step has begun, every attempt of its run gets the results
-//! and handled failures that preceded it, in the same order, and begins none of those steps again.
+//! Checks that suspension is invisible. Once a step has started, every replay of that run sees the
+//! same earlier results and handled failures, in the same order, and reruns none of the earlier
+//! steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ type History = Vec<(String, Arc<str>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Replays {
-    /// The longest history on which a step of each run has depended.
+    /// For each run, the longest history that preceded the start of a step.
     histories: BTreeMap<(JobId, u32), History>,
 }
 

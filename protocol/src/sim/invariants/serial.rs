@@ -12,7 +12,7 @@ use crate::sim::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct SerialJobs {
-    /// In the order of their inserts.
+    /// The jobs of each serial key, in insertion order.
     jobs: BTreeMap<(Tenant, Arc<str>), Vec<JobId>>,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Silence {
     processes: BTreeMap<HostIx, u64>,
 }
 
-/// After so long without work nobody asks.
+/// The idle time after which no node may send a steal request.
 const QUIET_AFTER: Duration =
     Duration::from_millis((STEAL_BACKOFF_MAX.as_millis() * 5 / 4 + ASK_TIMEOUT.as_millis()) as u64);
 
@@ -31,7 +31,8 @@ impl Invariant for Silence {
     }
 
     fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
-        // A new process contacts its lifelines, and during an outage jobs may wait although none changes.
+        // A restart or an outage resets the idle time. A new process contacts its lifelines, and
+        // during an outage jobs may be waiting although no row changes.
         let process = step.world.hosts()[step.host].process;
         let has_restarted =
             self.processes.insert(step.host, process).is_some_and(|it| it != process);

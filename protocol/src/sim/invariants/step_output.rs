@@ -1,4 +1,5 @@
-//! Checks that a flow's output has no gaps, and that a finished step's item is that of its stored run.
+//! Checks that a flow's output has no gaps, and that each finished step's item comes from the
+//! attempt whose result was stored.
 //!
 //! A simulated step emits and returns the token of its attempt.
 
@@ -18,7 +19,7 @@ fn check_flow(
     let mut entries = Vec::new();
     for chunk in chunks {
         let body = Body::parse(&chunk.body).map_err(|error| error.to_string())?;
-        // The attempt has lost its job, and does not know yet.
+        // This attempt no longer owns the job, but has not noticed yet.
         if body.run > *run {
             return Ok(());
         }

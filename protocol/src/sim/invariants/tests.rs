@@ -60,7 +60,7 @@ fn change(before: Option<Standing>, after: Standing) -> Change {
     Change { job: id(1), before, after: Some(after) }
 }
 
-/// What some request did, while `live` have a lease.
+/// Builds an applied request that made `changes` while the nodes in `live` held leases.
 fn applied(live: &[(&str, u64)], changes: Vec<Change>) -> Applied {
     let lease = |(name, generation): &(&str, u64)| LeaseRow {
         owner: Owner { node: node(name), generation: Generation(*generation) },
@@ -103,7 +103,8 @@ fn a_token_that_does_not_grow_and_an_end_that_is_not_final_are_seen() {
     assert!(check(ended.clone(), Standing { state: JobState::Queued, ..ended }).is_err());
 }
 
-/// Both rules make an exception for debouncing. This pins its whole extent.
+/// `NoStaleWrite` and `TokensGrow` both make an exception for debouncing. This test pins down
+/// exactly which writes it allows.
 #[test]
 fn a_replacement_excuses_no_other_write() {
     use JobState::{Cancelled, Claimed, Dead, Failed, Queued, Running, Scheduled, Succeeded};
@@ -137,7 +138,7 @@ fn a_replacement_excuses_no_other_write() {
     assert!(seen.unwrap_err().contains("has no debounce key"));
 }
 
-/// The step of the only host, in which `outputs` came out.
+/// Checks `rule` against an event in which the only host produced `outputs`.
 fn check(rule: &mut impl Invariant, world: &World, outputs: &[Output]) -> Result<(), String> {
     rule.check(&Step { world, host: 0, outputs })
 }
@@ -203,7 +204,7 @@ fn a_job_that_is_begun_after_it_has_ended_unbegun_is_seen() {
     assert!(begun.unwrap_err().contains("is begun by"));
 }
 
-/// The insert of a job by the only host.
+/// Builds an applied request in which the only host inserts `spec`.
 fn inserted(world: &mut World, spec: JobSpec) -> Applied {
     let job = spec.id;
     let spec = JobSpec { handler: Kind::Common.handler(), ..spec };
@@ -237,7 +238,7 @@ fn a_job_that_is_started_after_it_has_expired_is_seen() {
 fn a_second_job_of_a_unique_key_is_seen() {
     let (mut world, mut rule) = (world(), unique::UniqueJobs::default());
     let terms = Terms { unique: Some("k".into()), ..Terms::default() };
-    // Nobody runs it, so it stays.
+    // No node has this handler, so the job stays unfinished.
     let first = world.submit(0, Order { kind: Kind::New, ..Order::default() });
     world.run_for(Duration::from_millis(100));
     let mut insert = |world: &mut World, job| {
@@ -264,7 +265,7 @@ fn assign(job: crate::job::ClaimedJob) -> executor::Input {
     })
 }
 
-/// Has the only host begin a job, its `n`th from 0.
+/// Starts job number `n`, counted from 0, on the only host.
 fn begin(world: &mut World, n: u64) {
     let jobs = world.hosts[0].machines.as_mut().unwrap().jobs.as_mut().unwrap();
     let (handler, arguments) = (Kind::Common.handler(), "\"20s\"".into());

@@ -1,4 +1,4 @@
-//! Checks that no tick of a schedule is lost or doubled.
+//! Checks that no tick of a schedule is lost or enqueued twice.
 //!
 //! Each tick that a cursor passes gets one new job in the same swap, or is recorded as skipped or as
 //! a duplicate. A swap has no other jobs, except for that of a trigger.

@@ -13,7 +13,8 @@ use crate::sim::world::{Invariant, World};
 pub(super) struct TimersInOrder {
     /// The due times of the unfinished timers and messages, by the store's monotonic clock.
     due_ms: BTreeMap<JobId, u64>,
-    /// The messages that have lost a claim outside a turn. They may have begun, and so stay ahead.
+    /// The messages that lost their claim outside a turn. They may have started, so they stay ahead
+    /// of timers.
     attempted: BTreeSet<JobId>,
 }
 
@@ -45,7 +46,7 @@ impl Invariant for TimersInOrder {
         let changes = || applied.changes.iter().filter_map(|it| Some((it, hosted.get(&it.job)?)));
         for (Change { job, before, after }, spec) in changes() {
             let state = after.as_ref().map(|it| it.state);
-            // A call may be inserted only after it has begun.
+            // A call can start before it is inserted, so order it by the time it was sent.
             let wanted = world.with_jobs().clients.wanted.get(job);
             let call = wanted.filter(|it| matches!(it.message, Some((Path::Call, _))));
             let called_ms = call

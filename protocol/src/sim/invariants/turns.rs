@@ -1,6 +1,6 @@
 //! Checks that an actor has one turn at a time on a node, and that turns obey limits and pauses.
 //!
-//! A message with a claim is also subject to the invariants of jobs. Calls and followers have none.
+//! A message with a claim is also subject to the job invariants. Calls and followers have no claim.
 
 use std::collections::BTreeSet;
 

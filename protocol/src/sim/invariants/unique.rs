@@ -10,7 +10,8 @@ use crate::sim::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct UniqueJobs {
-    /// The job of each key that was inserted last. Those before it have ended, and stay so.
+    /// The most recently inserted job of each unique key. All earlier jobs have finished
+    /// permanently.
     newest: BTreeMap<(HandlerName, Tenant, Arc<str>), JobId>,
 }
 

@@ -15,11 +15,12 @@ use crate::machine::Machine;
 use crate::store::Release;
 use crate::time::Instant;
 
-/// A host spins if its deadline is still in the past after this many timeouts in a row.
+/// A host counts as busy-looping if its deadline is still in the past after this many consecutive
+/// timeouts.
 const OVERDUE_MAX: u32 = 3;
 
 impl Jobs {
-    /// Adds a host to a new node.
+    /// Adds an actor host to a new node.
     pub(in crate::sim) fn with_actors(mut self, version: Version, seed: u64) -> Self {
         let (here, names) = (self.handlers.clone(), Kind::MESSAGES.map(Kind::handler));
         let hosted = names.iter().filter(|name| here.contains(name)).cloned().collect();
@@ -54,7 +55,7 @@ impl Jobs {
         }
     }
 
-    /// Sends the executor's answer to the keeper of leases. It passes the host, if the node has one.
+    /// Sends the executor's reply to the lease keeper, through the actor host if the node has one.
     pub(super) fn answer_leases(&mut self, input: lease::Input) {
         let message = match self.actors {
             Some(_) => Message::Actors(ToActors::Leases(input)),
@@ -63,7 +64,7 @@ impl Jobs {
         self.post(Part::Executor, message);
     }
 
-    /// Takes the actors out of the node, and updates what the host reads before each message.
+    /// Takes the actors out of the node, and refreshes the actor host's time and generation.
     fn take_actors(&mut self, now: Instant) -> Option<Box<Actors>> {
         let mut it = self.actors.take()?;
         it.host.handle(now, Input::Time(self.now_ms));

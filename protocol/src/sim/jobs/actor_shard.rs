@@ -24,7 +24,7 @@ struct Handler {
     of: (StateKey, Owner),
     turn: Box<Turn>,
     desk: Desk,
-    /// How it ends, unless it is dropped.
+    /// The handler's scripted result, or `None` if it will be dropped before it finishes.
     act: Option<Act>,
     has_begun: bool,
     next_poll: Instant,
@@ -41,9 +41,9 @@ impl fmt::Debug for Handler {
 pub(super) struct Shard {
     version: Version,
     decoded: Cache<Decoded>,
-    /// By the number of their task.
+    /// The running handlers, by task number.
     handlers: BTreeMap<u64, Handler>,
-    /// The attempts that have begun. A turn that begins again is still the same attempt.
+    /// The attempts that have started. A restarted turn is still the same attempt.
     attempts: BTreeSet<Claim>,
     pub(super) outputs: Vec<Output>,
 }
@@ -105,7 +105,7 @@ impl Shard {
             }
             let (job, is_new) =
                 (it.turn.message().0.clone(), !std::mem::replace(&mut it.has_begun, true));
-            // The rules of attempts apply only to a message with a claim.
+            // The invariants about attempts apply only to a message with a claim.
             if job.token.0 > 0 {
                 let first =
                     is_new && (self.attempts.insert(job.claim()) || job.spec.terms.at_most_once);
@@ -116,7 +116,7 @@ impl Shard {
                 self.handlers.insert(task, it);
                 continue;
             }
-            // A handler that fails has changed the state too.
+            // Even a handler that fails changes the actor's state first.
             let result = Ledger::handle(&mut it.desk, &job.spec, &it.of.1.node);
             let end = match it.act {
                 Some(Act::Crash) => return self.outputs.push(Output::Crashed),
@@ -129,7 +129,8 @@ impl Shard {
         }
     }
 
-    /// Drops the first message of a task, unless it returns soon.
+    /// Cancels a task's first message. Its handler is dropped unless it returns within
+    /// [`CANCEL_GRACE`].
     pub(super) fn cancel(&mut self, now: Instant, task: u64) {
         let handler = self.handlers.get_mut(&task).filter(|it| it.turn.message().1);
         if let Some(it) = handler.filter(|it| it.ends > now + CANCEL_GRACE) {

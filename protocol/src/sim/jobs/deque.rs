@@ -55,7 +55,7 @@ impl Jobs {
         }
     }
 
-    /// A frame of a thief on its connection to this node, as `StealListener` takes it.
+    /// Handles a frame from a thief, as `StealListener` does.
     pub(in crate::sim) fn hear_thief(
         &mut self,
         now: Instant,

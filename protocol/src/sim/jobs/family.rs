@@ -1,4 +1,4 @@
-//! Gives the simulated flows that have a serial key a family that is harder to undo.
+//! Varies the families of simulated flows that have a serial key, to make them harder to unwind.
 
 use std::sync::Arc;
 

@@ -26,7 +26,7 @@ use crate::time::Instant;
 pub(super) struct Flow {
     attempt: Rc<Attempt>,
     future: Pin<Box<dyn Future<Output = AttemptEnd>>>,
-    /// Whether it has given up its slot.
+    /// Whether the flow has released its slot while staying in memory.
     pub(super) is_resident: bool,
 }
 
@@ -73,7 +73,7 @@ impl Flow {
         self.attempt.journal().branches.hint(digest);
     }
 
-    /// Takes the executor's answer to a request to rest or to resume.
+    /// Handles the executor's reply to a request to release or regain the slot.
     pub(super) fn slot_changed(&mut self, is_granted: bool) {
         self.is_resident ^= is_granted;
         self.attempt.slot.set(Some(is_granted));

@@ -13,7 +13,7 @@ use crate::limits::LONG_POLL;
 use crate::time::Instant;
 
 impl Jobs {
-    /// Polls the handlers that are to be polled, each only while the lease of its claim holds.
+    /// Polls the handlers that are due, and drops those whose lease has expired.
     pub(super) fn poll_handlers(&mut self, now: Instant) {
         self.look_at_shards(now);
         let is_due = |run: &Run| run.next_poll <= now;
@@ -77,7 +77,7 @@ impl Jobs {
         }
     }
 
-    /// Sees which shards are blocked, and ends the polls that blocked them.
+    /// Reports blocked shards to the executor, and finishes the blocking polls whose time is up.
     fn look_at_shards(&mut self, now: Instant) {
         let shards: Vec<_> =
             self.runner.blocked.iter().map(|(s, blocked)| (*s, *blocked)).collect();
@@ -100,11 +100,11 @@ impl Jobs {
         }
     }
 
-    /// A handler has returned. One that was dropped meanwhile has nobody to tell.
+    /// Finishes a handler whose run time is over. Does nothing if it has already been dropped.
     fn end(&mut self, serial: Serial) {
         let Some(run) = self.runner.runs.get(&serial) else { return };
         let Some(end) = end_of(run) else {
-            // It runs until the very end.
+            // Keep the run, because the job is still running when the process crashes.
             self.outputs.push_back(Output::Crashed);
             return;
         };
@@ -117,7 +117,7 @@ impl Jobs {
     }
 }
 
-/// What a handler returns, if it does.
+/// Returns the handler's result, or `None` if it crashes the process.
 fn end_of(run: &Run) -> Option<AttemptEnd> {
     Some(match run.act {
         _ if run.is_dropped => AttemptEnd::Cancelled,

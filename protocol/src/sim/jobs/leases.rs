@@ -106,7 +106,7 @@ impl Jobs {
                     let cancelled = executor::Input::Cancelled(claims);
                     self.post(Part::Leases, Message::Executor(cancelled));
                 }
-                // Events for those who follow the node's jobs.
+                // These effects only produce job events for subscribers.
                 Effect::Interrupted(_)
                 | Effect::Lost { .. }
                 | Effect::Requeued { .. }

@@ -19,9 +19,9 @@ pub struct Ledger {
     pub entries: Vec<JobId>,
     /// The timers by name, each with its first job and the number of ticks left.
     pub armed: BTreeMap<u8, (JobId, u8)>,
-    /// The ticks of timers that were reset, cleared or used up.
+    /// The number of ticks received from timers that were already reset, cleared or used up.
     pub stray_ticks: u32,
-    /// The number of entries by the versions that have this field.
+    /// The number of entries written by versions that have this field.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     marks: Option<usize>,
 }
@@ -44,18 +44,19 @@ pub enum Deed {
     Read,
     /// Only adds its entry.
     Write,
-    /// Sends a `Write` to the actor with this address. Its id is the child `sent`.
+    /// Sends a `Write` to the actor with this address. The new message's id is
+    /// `job.id.child("sent")`.
     Pay(Arc<str>),
     /// Sets or resets a timer.
     Arm {
         /// The timer's name.
         name: u8,
-        /// Its delay and period.
+        /// The timer's delay and period, in milliseconds.
         ms: u64,
-        /// How often it fires. With 0, it is cleared.
+        /// How many times the timer fires. 0 clears it.
         ticks: u8,
     },
-    /// Is a tick of the timer with this name and first job.
+    /// A tick of the timer with this name and first job.
     Tick(u8, JobId),
 }
 
@@ -71,7 +72,7 @@ pub struct Receipt {
 /// The arguments of a message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::sim) struct Letter {
-    /// The encoded [`Play`](super::Play) of its attempts.
+    /// The encoded [`Play`](super::Play) of the message's attempts.
     pub(in crate::sim) play: Arc<str>,
     pub(in crate::sim) deed: Deed,
 }
@@ -90,7 +91,7 @@ impl Ledger {
     /// The name of the type.
     pub const NAME: &str = "ledger";
 
-    /// Applies a message to the ledger on `desk`, and returns the reply.
+    /// Applies a message to the actor's ledger, and returns the reply.
     pub(super) fn handle(desk: &mut Desk, job: &JobSpec, node: &NodeId) -> Arc<str> {
         let it: &mut Self = desk.state.as_mut().and_then(|it| it.downcast_mut()).expect("a ledger");
         let Letter { play, deed } = Letter::of(job);
@@ -99,7 +100,7 @@ impl Ledger {
             it.entries.push(job.id);
             it.marks = it.marks.map(|marks| marks + 1);
         }
-        // It fails and takes its time as its sender does.
+        // A child message inherits its sender's run times and failures.
         let child = |name, deed, serial| JobSpec {
             id: job.id.child(name),
             arguments: Letter { play, deed }.arguments(),

@@ -30,7 +30,7 @@ use crate::store::{
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Datagram};
 
-/// Who receives a message.
+/// A part of a simulated node that sends and receives messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// The member table, and the processes that use the node.
@@ -54,34 +54,34 @@ pub enum Part {
 /// A message to a part of a node.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// To the deque.
+    /// A message for the deque.
     Deque(ToDeque),
-    /// To the stealer.
+    /// A message for the stealer.
     Stealer(ToStealer),
-    /// To the executor.
+    /// An input for the executor.
     Executor(executor::Input),
     /// Several inputs that reach the executor in one message.
     ExecutorBatch(Vec<executor::Input>),
-    /// To a handler.
+    /// A store response for a handler.
     Handler(Serial, ToHandler),
-    /// To a running flow: the source with this digest may be ready.
+    /// A hint for a running flow that the source with this digest may be ready.
     Hint(JobId, u32),
     /// An audit on its way from the deque to the executor.
     AuditExecutor(Audit),
-    /// To the keeper of leases.
+    /// An input for the lease keeper.
     Leases(lease::Input),
-    /// The unstarted claims of a dead member, which the keeper of leases releases.
+    /// The unstarted claims of a dead member, which the lease keeper releases.
     ClaimsOfDead(Release),
-    /// To the collector of outcomes.
+    /// An input for the result collector.
     Outcomes(outcomes::Input),
-    /// To the host of actors.
+    /// A message for the actor host.
     Actors(ToActors),
-    /// To the scheduler.
+    /// An input for the scheduler.
     Schedules(schedule::messages::Input),
 }
 
 impl Message {
-    /// Who receives it.
+    /// Returns the part that receives this message.
     pub fn part(&self) -> Part {
         match self {
             Self::Deque(_) => Part::Deque,
@@ -99,37 +99,38 @@ impl Message {
     }
 }
 
-/// To the host of actors.
+/// A message for the actor host.
 #[derive(Clone, Debug)]
 pub enum ToActors {
     /// A client calls an actor.
     Call(Box<JobSpec>),
-    /// An input of its machine.
+    /// An input for the host's state machine.
     Input(Box<host::Input>),
-    /// The inputs of a batch are in, so their effects are carried out.
+    /// Dispatches the effects of a complete batch of inputs.
     Flush,
-    /// An audit, or the cancellation of all handlers, on its way from the executor to the keeper of leases.
+    /// An audit, or the cancellation of all handlers, on its way from the executor to the lease
+    /// keeper.
     Leases(lease::Input),
     /// The node begins to drain.
     Drain,
 }
 
-/// To the deque.
+/// A message for the deque.
 #[derive(Clone, Debug)]
 pub enum ToDeque {
     /// Accept a job. Answered by [`Output::Accepted`](super::Output::Accepted).
     Enqueue(JobSpec),
-    /// The turn has ended, so the accepted jobs are sent to the store.
+    /// Sends the accepted jobs to the store at the end of an iteration.
     FlushInserts,
     /// The store's response to an insert.
     Inserted(InsertBatch<JobId>, StoreResult<Vec<Inserted>>),
-    /// An input of its machine.
+    /// An input for the deque's state machine.
     Input(deque::Input),
     /// The store's response to a claim.
     Claimed(StoreResult<Claimed>),
-    /// The stealer requests capacity permits.
+    /// The stealer requests deque space.
     AcquirePermits,
-    /// A thief asks.
+    /// A steal request from a thief.
     Surrender(Surrender),
     /// An audit of the claims that the store has listed.
     Audit(Audit),
@@ -142,33 +143,33 @@ pub enum ToDeque {
 /// The store's response to a handler.
 #[derive(Clone, Debug)]
 pub enum ToHandler {
-    /// To the request of a flow with this number.
+    /// The response to the flow's request with this number.
     Saved(usize, StoreResult<Reply>),
 }
 
 /// The store's response to a flow.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// To the read of its steps.
+    /// The flow's stored steps.
     Flow(StoredFlow),
-    /// To the read of the events that it has missed.
+    /// The events that the flow has missed.
     Events(Events),
-    /// To a step.
+    /// The result of saving a step.
     Saved(Saved),
-    /// To the end of its run.
+    /// The result of continuing in a new run.
     Continued(Continued),
-    /// To the read of its output.
+    /// The flow's stored output.
     Chunks(Vec<Chunk>),
-    /// To a chunk of its output.
+    /// The result of appending output.
     Appended(Vec<Appended>),
 }
 
-/// A step that a flow has begun, and not only replayed.
+/// A step that a flow has started to execute, as opposed to replaying it.
 #[derive(Clone, Debug)]
 pub struct StepBegan {
     /// The flow.
     pub job: JobId,
-    /// The number of its run.
+    /// The flow's run number.
     pub run: u32,
     /// The name of the step.
     pub step: String,
@@ -176,109 +177,110 @@ pub struct StepBegan {
     pub history: Vec<(String, Arc<str>)>,
 }
 
-/// A thief's request.
+/// The id of a steal request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId(pub u64);
 
-/// What a thief asks of a victim.
+/// A steal request, as the victim's deque receives it.
 #[derive(Clone, Debug)]
 pub struct Surrender {
-    /// The request.
+    /// The id of the request.
     pub request: RequestId,
     /// The thief.
     pub thief: Owner,
     /// The thief's number for the request.
     pub seq: u32,
-    /// The most jobs to offer.
+    /// The maximum number of jobs to offer.
     pub max: usize,
     /// The thief's load.
     pub load: Load,
 }
 
-/// To the stealer.
+/// A message for the stealer.
 #[derive(Clone, Debug)]
 pub enum ToStealer {
-    /// An input of its machine.
+    /// An input for the stealer's state machine.
     Input(steal::Input),
-    /// The store has nothing for these capacity permits; or they are those that were asked for.
+    /// Units of deque space to fill by stealing. Sent when the store has no jobs for them, or in
+    /// reply to `AcquirePermits`.
     FindWork(usize),
-    /// What became of a transfer.
+    /// The outcome of a transfer.
     Transferred(Owner, u64, StoreResult<Vec<Transferred>>),
     /// The claims that the store lists for this node.
     ReadBack(Owner, u64, StoreResult<Holdings>),
 }
 
-/// A request to the store, with what the part that asks needs to know of it when it is answered.
+/// A store request, with the context that its sender needs to handle the response.
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// By the deque.
+    /// The deque inserts accepted jobs.
     Insert(InsertBatch<JobId>, Insert),
-    /// By the deque.
+    /// The deque retakes the jobs of an offer.
     Retake(u64, Retake),
-    /// By the deque.
+    /// The deque claims due jobs.
     Claim(ClaimDue),
-    /// By the deque.
+    /// The deque polls for the next due job.
     NextDue(NextDue),
-    /// By the deque.
+    /// The deque routes jobs to their nodes.
     Route(Route),
-    /// By the stealer.
+    /// The stealer transfers the claims of an offer.
     Transfer(u64, Transfer),
-    /// By the stealer, of a transfer from this victim.
+    /// The stealer reads back the result of a transfer from this victim.
     ReadBack(Owner, u64, ClaimsOf),
-    /// By the executor.
+    /// The executor starts jobs.
     Start(Vec<Serial>, Start),
-    /// By the executor.
+    /// The executor stores the results of attempts.
     Finish(Receipt, Finish),
-    /// By the executor.
+    /// The executor undoes a start.
     Unstart(Serial, Unstart),
-    /// By a flow, as its request with this number.
+    /// A flow saves a step. The `usize` is its request number.
     Step(Serial, usize, SaveStep),
-    /// By a flow, as its request with this number.
+    /// A flow reads its stored steps. The `usize` is its request number.
     ReadFlow(Serial, usize, ReadFlow),
-    /// By a flow, as its request with this number.
+    /// A flow reads the events that it has missed. The `usize` is its request number.
     ReadEvents(Serial, usize, ReadEvents),
-    /// By a flow, as its request with this number.
+    /// A flow continues in a new run. The `usize` is its request number.
     Continue(Serial, usize, Continue),
-    /// By a flow, as its request with this number.
+    /// A flow reads its output. The `usize` is its request number.
     ReadOutput(Serial, usize, ReadOutput),
-    /// By a flow, as its request with this number.
+    /// A flow appends to its output. The `usize` is its request number.
     AppendOutput(Serial, usize, AppendOutput),
-    /// By nobody who awaits the answer.
+    /// Releases claims. The response is ignored.
     Release(Release),
-    /// By the deque.
+    /// The deque reads a peer's handler set.
     HandlersOf(HandlersOf),
-    /// By the deque.
+    /// The deque checks for unserved handlers.
     Unserved(Unserved),
-    /// By the keeper of leases.
+    /// The lease keeper renews the lease.
     Renew(Instant, Renew),
-    /// By the keeper of leases.
+    /// The lease keeper registers a new generation.
     Register(Register),
-    /// By the keeper of leases.
+    /// The lease keeper lists all leases.
     Leases(Leases),
-    /// By the keeper of leases.
+    /// The lease keeper reaps an expired lease.
     Reap(Reap),
-    /// By the keeper of leases.
+    /// The lease keeper lists this node's claims for an audit.
     ListClaims(Instant, ClaimsOf),
-    /// By the keeper of leases.
+    /// The lease keeper records interrupted attempts.
     Interrupt(Finish),
-    /// By the keeper of leases.
+    /// The lease keeper readopts untracked claims.
     Readopt(Readopt),
-    /// By the keeper of leases, for a dead member.
+    /// The lease keeper lists a dead member's claims.
     ListClaimsOfDead(ClaimsOf),
-    /// By the keeper of leases, for a dead member.
+    /// The lease keeper releases a dead member's unstarted claims.
     ReleaseOfDead(Release),
-    /// By the drain.
+    /// A drained node gives up its lease.
     Retire(Retire),
-    /// By the collector of outcomes.
+    /// The result collector looks up outcomes.
     Lookup(Lookup),
-    /// By a process that uses the node.
+    /// A client cancels jobs.
     Cancel(Cancel),
-    /// By the host of actors.
+    /// A request from the actor host.
     Host(host::Request),
 }
 
 impl Call {
-    /// Who asks.
+    /// Returns the part that sends this request.
     pub fn part(&self) -> Part {
         match self {
             Self::Insert(..)
@@ -341,7 +343,7 @@ impl Call {
         self.new_jobs().iter().map(|job| &job.spec).chain(of_turns)
     }
 
-    /// Whether the caller is built for an answer that says neither yes nor no.
+    /// Returns `true` if the sender can handle a lost response, which leaves the outcome unknown.
     pub(crate) fn bears_doubt(&self) -> bool {
         match self {
             // The executor must know of every job that was started.
@@ -353,7 +355,7 @@ impl Call {
     }
 }
 
-/// The message that a hint by datagram is to its part; none if it is of membership.
+/// Converts a hint datagram into a message for a part. Returns `None` for membership datagrams.
 pub(in crate::sim) fn of_datagram(datagram: &Datagram) -> Option<Message> {
     Some(match &datagram.body {
         Body::Nudge { priority, due_in_ms } => {

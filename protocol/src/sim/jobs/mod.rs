@@ -69,41 +69,41 @@ pub use periodic::Periodic;
 pub use play::{Act, Play};
 pub use runner::Turn;
 
-/// What the nodes of a world with jobs are configured with.
+/// The job settings shared by all nodes of a world.
 #[derive(Clone, Debug)]
 pub struct JobsConfig {
-    /// Every deque.
+    /// The deque settings.
     pub deque: DequeConfig,
-    /// Every thief; its capacity is the deque's.
+    /// The work-stealing settings. Their capacity is replaced by the deque's.
     pub steal: StealConfig,
-    /// Every node's polling.
+    /// The polling settings.
     pub polling: PollConfig,
-    /// Every lease.
+    /// The lease settings.
     pub lease: LeaseConfig,
-    /// Requests of one thief that a victim serves in a second.
+    /// The maximum number of requests per second that a victim serves for one thief.
     pub steal_rate: u32,
-    /// Handlers that a node runs at once.
+    /// The number of handlers that a node runs concurrently.
     pub slots: usize,
-    /// Arbiters that handlers run on.
+    /// The number of arbiters that run handlers.
     pub shards: usize,
-    /// What tenants and handlers get of a node.
+    /// The per-node weights and limits of tenants and handlers.
     pub sharing: Sharing,
-    /// How failed attempts are repeated.
+    /// The retry policy of all handlers.
     pub retry: RetryPolicy,
-    /// How much faster a node's clock may run than another's, in microseconds a second.
+    /// The maximum drift between two nodes' clocks, in microseconds per second.
     pub drift_ppm: u32,
     /// Makes the handler of [`Kind::Rare`] a batch handler.
     pub chunks: Option<crate::jobs::executor::ChunkRule>,
 }
 
-/// A lease's end as handlers see it, before each poll.
+/// The lease deadline, which is checked before each poll of a handler.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     generation: Generation,
     deadline: Instant,
 }
 
-/// The machines of jobs on one node.
+/// The job state machines of one node.
 #[derive(Debug)]
 pub struct Jobs {
     pub(super) dispatcher: Dispatcher,
@@ -116,13 +116,13 @@ pub struct Jobs {
     scheduler: Option<Scheduler<periodic::Scripts>>,
     me: NodeId,
     config: JobsConfig,
-    /// The time of day as this node sees it, in milliseconds since the epoch.
+    /// This node's wall-clock time, in milliseconds since the Unix epoch.
     pub(super) now_ms: u64,
     lease: Lease,
     ring: HashRing,
     ring_members: RingMembers,
     pub(super) links: Arc<Links>,
-    /// The present members, this node among them, as the member table published them last.
+    /// The latest snapshot of the present members, including this node.
     table: BTreeMap<NodeId, Member>,
     rate: RateLimit,
     inserts: PendingInserts<JobId>,
@@ -132,12 +132,12 @@ pub struct Jobs {
     handlers: HandlerSet,
     service_changes: Vec<(Instant, ServiceChange)>,
     pub(super) quarantine_changes: Vec<QuarantineChange>,
-    /// The generation that the dispatcher was told last.
+    /// The generation last passed to the dispatcher.
     generation: Generation,
     outputs: VecDeque<Output>,
 }
 
-/// The handlers of these kinds, in these queues.
+/// Returns the handlers of `kinds`, restricted to `queues`.
 pub(super) fn handlers_of(kinds: &[Kind], queues: &QueueSet) -> HandlerSet {
     let handlers = HandlerSet::new(kinds.iter().map(|kind| kind.handler()));
     handlers.expect("a few handlers").in_queues(queues.clone())
@@ -146,27 +146,27 @@ pub(super) fn handlers_of(kinds: &[Kind], queues: &QueueSet) -> HandlerSet {
 /// A kind of job. Each has a handler of its own, and every node accepts every kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Every node runs it, unless it was deployed without.
+    /// Runs on every node by default.
     Common,
-    /// Nodes with an even number run it, unless they were deployed without.
+    /// Runs on even-numbered nodes by default.
     Rare,
-    /// Only nodes that were deployed with it run it.
+    /// Runs only on nodes to which it was explicitly deployed.
     New,
-    /// A message to a [`Ledger`]. Only nodes that were deployed with it run it.
+    /// A message to a [`Ledger`]. Runs only on nodes to which it was explicitly deployed.
     Message,
-    /// A second handler of such messages.
+    /// Like `Message`, but with a different handler.
     OtherMessage,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 5] =
         [Self::Common, Self::Rare, Self::New, Self::Message, Self::OtherMessage];
 
-    /// The kinds that a host of actors runs.
+    /// The kinds that an actor host runs.
     pub const MESSAGES: [Self; 2] = [Self::Message, Self::OtherMessage];
 
-    /// Its handler.
+    /// Returns the name of this kind's handler.
     pub(super) fn handler(self) -> HandlerName {
         let name = match self {
             Self::Common => "common",
@@ -235,7 +235,7 @@ impl Jobs {
         }
     }
 
-    /// Takes in one message.
+    /// Handles one message.
     pub(super) fn handle(&mut self, now: Instant, message: Message) {
         match message {
             Message::Deque(message) => self.handle_deque(now, message),
@@ -267,7 +267,7 @@ impl Jobs {
         self.carry(now);
     }
 
-    /// Does what is due in any part.
+    /// Processes the expired deadlines of all parts.
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         if is_due(self.dispatcher.poll_timeout()) {
@@ -294,7 +294,7 @@ impl Jobs {
         self.carry(now);
     }
 
-    /// When [`Self::handle_timeout`] is due at the latest.
+    /// Returns the deadline for the next call to [`Self::handle_timeout`].
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         [
             self.dispatcher.poll_timeout(),
@@ -316,17 +316,18 @@ impl Jobs {
         self.outputs.pop_front()
     }
 
-    /// How busy the node is.
+    /// Returns the node's current load.
     pub(super) fn load(&self) -> Load {
         self.load
     }
 
-    /// The node and its present generation.
+    /// Returns the node's id and current generation.
     pub(super) fn owner(&self) -> Owner {
         Owner { node: self.me.clone(), generation: self.lease.generation }
     }
 
-    /// The member table has changed: its snapshot at once, then the message to each who follows it.
+    /// Publishes a membership change: updates the snapshot immediately, and then posts the event to
+    /// each subscribed part.
     pub(super) fn publish(&mut self, now: Instant, event: &MembershipEvent) {
         let member = &event.member;
         if member.is_present() {
@@ -346,7 +347,7 @@ impl Jobs {
         self.refresh(now);
     }
 
-    /// Carries out what every machine wants, until none wants anything.
+    /// Dispatches the queued effects of every state machine.
     fn carry(&mut self, now: Instant) {
         self.carry_deque(now);
         self.carry_stealer();
@@ -360,14 +361,15 @@ impl Jobs {
         }
     }
 
-    /// Notifies the keeper of leases if an insert, a claim or a transfer has failed.
+    /// Notifies the lease keeper if an insert, a claim or a transfer has failed.
     fn report_failure<T>(&mut self, from: Part, answer: &StoreResult<T>) {
         if answer.is_err() {
             self.post(from, Message::Leases(lease::Input::RequestFailed));
         }
     }
 
-    /// What actors read from snapshots before they handle a message.
+    /// Passes the current peers to the dispatcher. The real actors read them from snapshots before
+    /// each message.
     fn refresh(&mut self, now: Instant) {
         let others = Colleague::all(&self.me, self.table.values(), &self.links);
         self.dispatcher.handle(now, ToDispatcher::Members(others));
@@ -396,7 +398,7 @@ impl Jobs {
         self.outputs.push_back(Output::Ask(call));
     }
 
-    /// Where a present member takes datagrams.
+    /// Returns the gossip address of a present member.
     pub(super) fn address_of(&self, node: &NodeId) -> Option<SocketAddr> {
         self.table.get(node).map(|member| member.gossip)
     }
@@ -416,39 +418,40 @@ impl Jobs {
         self.lease.generation == generation && now < self.lease.deadline
     }
 
-    /// The node's capacity permits, by what they are used for: jobs here, in transit, reserved for
-    /// inserts, and given to those who look for work.
+    /// Returns the deque space in use: for queued jobs, jobs in transit, inserts, and pending
+    /// claims or steals.
     pub(super) fn permits(&self) -> [usize; 4] {
         let deque = &self.dispatcher;
         [deque.queued(), deque.in_transit(), deque.reserved(), deque.acquired()]
     }
 
-    /// Makes every attempt end at once with `defect`, or repairs the node.
+    /// Makes every attempt end at once with `defect`. `None` repairs the node.
     pub(super) fn set_defect(&mut self, defect: Option<Act>) {
         self.runner.defect = defect;
     }
 
-    /// Handlers that are running.
+    /// Returns the number of running handlers.
     pub(super) fn running(&self) -> usize {
         self.runner.running()
     }
 
-    /// Returns `true` if a slot is free, and no suspect keeps it so.
+    /// Returns `true` if a slot is free and is not being kept free for an exclusive run.
     pub(super) fn has_free_slot(&self) -> bool {
         self.running() < self.config.slots && !self.executor.is_solitary()
     }
 
-    /// Returns `true` if the node runs such jobs and has no obstacle to this one.
+    /// Returns `true` if the node serves the job's handler and queue, and has no obstacle for it.
     pub(super) fn would_start(&self, job: &JobSpec) -> bool {
         self.handlers.runs(job) && self.dispatcher.obstacle(job, false).is_none()
     }
 
-    /// Handlers that run beside the slots: they stood still behind one that blocked their arbiter.
+    /// Returns the number of handlers that stalled on a blocked arbiter, and so occupy no slot.
     pub(super) fn stood_still(&self) -> usize {
         self.runner.stood_still()
     }
 
-    /// Returns the running jobs, and for each whether it counts as a slot. One job of each chunk does.
+    /// Returns the running jobs, each with a flag for whether it occupies a slot. Only one job per
+    /// chunk does.
     pub(super) fn running_jobs(&self) -> impl Iterator<Item = (&JobSpec, bool)> {
         let mut chunks = std::collections::BTreeSet::new();
         let runs = self.runner.runs.values();
@@ -460,32 +463,32 @@ impl Jobs {
         self.runner.runs.values().filter(|run| !run.is_concluding()).map(|run| run.job.spec.id)
     }
 
-    /// The handlers and queues of this node.
+    /// Returns the handlers and queues of this node.
     pub(super) fn handlers(&self) -> &HandlerSet {
         &self.handlers
     }
 
-    /// What tenants and handlers get of this node.
+    /// Returns this node's weights and limits for tenants and handlers.
     pub(super) fn sharing(&self) -> &Sharing {
         &self.config.sharing
     }
 
-    /// Jobs that the deque may hold now.
+    /// Returns the deque's current capacity.
     pub(super) fn deque_capacity(&self) -> usize {
         self.dispatcher.capacity()
     }
 
-    /// What was told of handlers that nobody runs, and when, by this node's clock.
+    /// Returns the reported changes of unserved handlers, with their times on this node's clock.
     pub(super) fn service_changes(&self) -> &[(Instant, ServiceChange)] {
         &self.service_changes
     }
 
-    /// Returns how often a resident flow has got a slot again.
+    /// Returns how many times a resident flow has regained a slot.
     pub(super) fn resumptions(&self) -> u32 {
         self.runner.resumptions
     }
 
-    /// Claims that were taken up again without memory so far.
+    /// Returns the number of untracked claims that the node has recovered.
     pub(super) fn readopted(&self) -> u64 {
         self.readopted
     }

@@ -28,7 +28,7 @@ impl Jobs {
                     self.outputs.push_back(Output::Hint(node, Body::Cancelled));
                 }
                 Effect::Relay(to, hint) => self.outputs.push_back(Output::Relay(to, hint)),
-                // Nobody gives up here.
+                // Simulated callers never abandon a wait.
                 Effect::FindAbandoned => {
                     self.outcomes.handle(now, Input::Abandoned(HashSet::new()));
                 }

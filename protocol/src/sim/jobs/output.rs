@@ -13,10 +13,10 @@ use crate::schedule;
 use crate::wire::datagram::Body;
 use crate::wire::stream::Offer;
 
-/// What a node asks of its surroundings.
+/// An effect of a node's job state machines, which the world executes.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// A message of one part to another.
+    /// A message from one part to another.
     Post(Part, Message),
     /// A request to the store.
     Ask(Call),
@@ -28,15 +28,16 @@ pub enum Output {
     Hint(NodeId, Body),
     /// A hint through the store, to one node or to all.
     Relay(Option<NodeId>, Hint),
-    /// A frame to the host of a peer's actors.
+    /// A frame for a peer's actor host.
     Frame(NodeId, crate::durable::Frame),
-    /// The result of a call that was never a stored message.
+    /// The result of an actor call that ran without first being stored as a message.
     Answered(JobId, Arc<str>),
-    /// A request to a victim: its number, the most jobs, the load of the thief.
+    /// A steal request: the victim, the sequence number, the maximum number of jobs, and the
+    /// thief's load.
     Steal(Member, u32, u32, Load),
     /// The answer to a thief.
     Offer(RequestId, Offer),
-    /// To a victim: which jobs of an offer the thief got.
+    /// Reports to a victim which jobs of an offer the thief got.
     Settle(NodeId, u64, Vec<JobId>),
     /// Connections to victims are closed.
     Disconnect,
@@ -44,10 +45,10 @@ pub enum Output {
     Polled(Turn),
     /// A flow has begun a step.
     StepBegan(StepBegan),
-    /// What became of a job that was to be accepted: the job that the store has for it, which is another one
-    /// where that has its unique key.
+    /// The result of enqueueing a job. On success, contains the stored job's id, which is that of
+    /// an existing job if the unique key was taken.
     Accepted(JobId, Result<JobId, Refused>),
-    /// What somebody who awaits a job is told.
+    /// The outcome for a caller that awaits a job.
     Outcome(WaiterId, Answer),
     /// Check whether the process of this lease has exited.
     CheckProcess(Owner),
@@ -55,7 +56,7 @@ pub enum Output {
     GenerationChanged(Generation),
     /// Stop: another process has the node's name.
     Yield(Generation),
-    /// A handler has ended the process.
+    /// A handler has crashed the process.
     Crashed,
 }
 

@@ -46,7 +46,7 @@ impl Timetable for Periodic {
     }
 }
 
-/// The program of a simulated node.
+/// Evaluates the schedule definitions of a simulated node.
 #[derive(Debug)]
 pub(super) struct Scripts;
 

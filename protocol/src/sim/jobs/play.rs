@@ -3,36 +3,36 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the attempts of a job are to do, one after the other; the last one is repeated.
+/// The scripted behaviour of a job's attempts, in order. Further attempts repeat the last entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Play {
-    /// How long each takes, and how it ends.
+    /// The duration and behaviour of each attempt.
     pub attempts: Vec<(Duration, Act)>,
 }
 
-/// How an attempt ends.
+/// The behaviour of one simulated attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// With a result.
+    /// Returns a result.
     Succeed,
-    /// With an error, to be tried again.
+    /// Fails with a retryable error.
     Retry,
-    /// By its time-out.
+    /// Times out.
     TimeOut,
-    /// With an error that no attempt mends.
+    /// Fails permanently.
     Fail,
-    /// With a result, and without an await: its arbiter runs nothing else meanwhile.
+    /// Blocks its arbiter for its whole duration, and then returns a result.
     Block,
-    /// With the end of its node.
+    /// Crashes its node.
     Crash,
     /// Registers compensations, waits for signals, and starts and awaits children.
     Flow,
-    /// Is a flow whose script is generated from this seed.
+    /// Runs a flow whose script is generated from this seed.
     Script(u32),
 }
 
 impl Play {
-    /// As the arguments of a job.
+    /// Encodes the script as job arguments.
     pub fn arguments(&self) -> Arc<str> {
         let attempt = |(takes, act): &(Duration, Act)| {
             let end = match act {
@@ -51,7 +51,8 @@ impl Play {
         format!("\"{}\"", attempts.join(" ")).into()
     }
 
-    /// What attempt number `attempt` (from 1) of a job with these arguments does.
+    /// Decodes the duration and behaviour of an attempt from a job's arguments. `attempt` starts at
+    /// 1.
     pub(super) fn of(arguments: &str, attempt: u32) -> (Duration, Act) {
         let text = arguments.trim().trim_matches('"');
         let attempts: Vec<&str> = text.split_whitespace().collect();

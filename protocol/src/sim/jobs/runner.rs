@@ -11,7 +11,7 @@ use crate::job::ClaimedJob;
 use crate::jobs::executor::{Seat, Serial};
 use crate::time::Instant;
 
-/// How often a handler is polled at least, while it waits.
+/// The longest interval between two polls of a waiting handler.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(40);
 
 /// Time that a handler has to return once its job is cancelled.
@@ -20,9 +20,9 @@ pub(super) const CANCEL_GRACE: Duration = Duration::from_millis(100);
 /// One poll of one handler.
 #[derive(Clone, Debug)]
 pub struct Turn {
-    /// What it runs.
+    /// The job that the handler runs.
     pub job: Arc<ClaimedJob>,
-    /// Whether it is the first of this run.
+    /// Whether this is the first poll of the run.
     pub first: bool,
 }
 
@@ -32,13 +32,13 @@ pub(super) struct Run {
     pub(super) generation: Generation,
     pub(super) shard: usize,
     pub(super) begun: bool,
-    /// Whether it stood still behind a handler that blocked its shard: it is beside the slots.
+    /// Whether the run stalled behind a handler that blocked its shard, and so occupies no slot.
     pub(super) stood_still: bool,
     pub(super) next_poll: Instant,
     pub(super) ends: Instant,
     pub(super) act: Act,
     pub(super) flow: Option<Flow>,
-    /// Dropped before its end, for its job was cancelled.
+    /// Whether the handler will be dropped early because its job was cancelled.
     pub(super) is_dropped: bool,
     pub(super) seat: Option<Seat>,
 }
@@ -49,12 +49,12 @@ impl Run {
     }
 }
 
-/// A handler that does not await.
+/// A handler that is blocking its shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Blocked {
     pub(super) by: Serial,
     pub(super) until: Instant,
-    /// When that is seen; none once it was.
+    /// When the blocking will be detected, or `None` if no detection is pending.
     pub(super) seen_at: Option<Instant>,
 }
 
@@ -62,11 +62,11 @@ pub(super) struct Blocked {
 #[derive(Debug, Default)]
 pub(super) struct Runner {
     pub(super) runs: BTreeMap<Serial, Run>,
-    /// How often a resident flow has got a slot again.
+    /// How many times a resident flow has regained a slot.
     pub(super) resumptions: u32,
-    /// The shards that do not turn.
+    /// The shards that are blocked.
     pub(super) blocked: BTreeMap<usize, Blocked>,
-    /// How every attempt ends, after a millisecond, while the node is broken.
+    /// If set, the node is broken, and every attempt ends in this way after 1 ms.
     pub(super) defect: Option<Act>,
 }
 
@@ -83,7 +83,7 @@ impl Runner {
             Some(act) => (Duration::from_millis(1), act),
             None => Play::of(&job.spec.arguments, job.attempt),
         };
-        // The store's answers end such a handler.
+        // A flow has no fixed duration. It ends when its script does.
         let ends = now
             + if matches!(act, Act::Flow | Act::Script(_)) {
                 Duration::from_secs(3_600)
@@ -107,7 +107,7 @@ impl Runner {
         self.runs.insert(serial, run);
     }
 
-    /// Takes a handler back that has not begun; returns whether it had not.
+    /// Removes a handler if it has not been polled yet. Returns `true` if it was removed.
     pub(super) fn recall(&mut self, serial: Serial) -> bool {
         let is_new = self.runs.get(&serial).is_some_and(|run| !run.begun);
         if is_new {
@@ -116,7 +116,8 @@ impl Runner {
         is_new
     }
 
-    /// Drops a handler after a while, unless it ends before. One that does not await cannot be dropped.
+    /// Drops a handler after [`CANCEL_GRACE`], unless it finishes first. A blocking handler cannot
+    /// be dropped.
     pub(super) fn cancel(&mut self, now: Instant, serial: Serial) {
         let run = self.runs.get_mut(&serial).filter(|run| run.act != Act::Block);
         if let Some(run) = run.filter(|run| run.ends > now + CANCEL_GRACE) {
@@ -145,7 +146,7 @@ impl Runner {
         self.runs.remove(&serial);
     }
 
-    /// Counts the calls of handlers that have a slot. The jobs of a chunk share one.
+    /// Counts the running handlers that occupy a slot. The jobs of a chunk share one slot.
     pub(super) fn running(&self) -> usize {
         let chunks = self.runs.values().filter_map(|run| Some(run.seat?.chunk));
         let residents = self.runs.values().flat_map(|run| &run.flow).filter(|it| it.is_resident);
@@ -153,7 +154,7 @@ impl Runner {
             + chunks.collect::<std::collections::BTreeSet<_>>().len()
     }
 
-    /// Those that stood still behind another.
+    /// Counts the handlers that stalled on a blocked shard.
     pub(super) fn stood_still(&self) -> usize {
         self.runs.values().filter(|run| run.stood_still).count()
     }

@@ -75,7 +75,7 @@ impl Jobs {
     }
 }
 
-/// What a store's failure says of what was asked of it: only a lost answer leaves it open.
+/// Maps a store error to a transfer error. Only a lost response leaves the outcome unknown.
 fn transfer_error(error: &StoreError) -> TransferError {
     match error {
         StoreError::Stopped => TransferError::Unknown,

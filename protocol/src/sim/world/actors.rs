@@ -1,4 +1,4 @@
-//! Deploys, calls and drains the hosts of durable actors, and carries the frames between them.
+//! Deploys, calls and drains the hosts of durable actors, and delivers the frames between them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::store::Retire;
 const LEAVES_WITHIN: Duration = Duration::from_millis(20);
 
 impl World {
-    /// Gives a node a host of actors from its next start on. Its [kinds](Self::deploy) decide which
-    /// messages it runs.
+    /// Gives a node an actor host from its next start. The node's [kinds](Self::deploy) decide
+    /// which messages it runs.
     pub fn deploy_actors(&mut self, host: HostIx, version: Version) {
         self.hosts[host].actors = Some(version);
     }
@@ -33,19 +33,19 @@ impl World {
         self.hosts[host].machines.as_ref()?.jobs.as_deref()
     }
 
-    /// Has a client send a message to the actor whose address is the key of `order`. The client repeats
-    /// it under its id, at any node, until it is acknowledged.
+    /// Sends a client's message to the actor whose address is the key of `order`. The client
+    /// retries with the same id, on any node, until the message is acknowledged.
     pub fn message(&mut self, host: HostIx, path: Path, mut order: Order, deed: Deed) -> JobId {
         (order.terms.serial, order.pinned) = (order.key.as_deref().map(Arc::from), true);
         let nth = (self.with_jobs().clients.wanted.len() as u128).to_be_bytes();
-        // The age of an id tells a host whether the call may be a repeat.
+        // The actor host uses the id's timestamp to decide whether the call may be a retry.
         let job = JobId::from_parts(self.time_of_day(host), std::array::from_fn(|at| nth[6 + at]));
         self.want_as(job, order, Due::AtOnce, Some((path, deed)));
         self.submit_at(host, job);
         job
     }
 
-    /// Sends a message again under its id, as a client does that has lost the reply.
+    /// Resends a message with the same id, as a client would after losing the reply.
     pub fn repeat(&mut self, host: HostIx, job: JobId) {
         self.enqueue_at(host, job);
     }

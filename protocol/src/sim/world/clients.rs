@@ -17,12 +17,13 @@ use crate::sim::state::{ClientEvent, JobsEvent, Order, Path, Process, Wanted};
 use crate::store::runs::{ReadFlow, Rewind, Rewound};
 use crate::store::{Cancel, Insert, NewJob, Replay, StepRecord};
 
-/// How long a client waits for a ticket before it submits the job again, and how often it looks
-/// whether the node at which it awaits the outcome still lives.
+/// How long a client waits for a ticket before it resubmits the job. Also the interval at which it
+/// checks that the node it is waiting on is still alive.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 impl World {
-    /// Has a client submit a job at `host`, or at another if that does not answer; returns its id.
+    /// Submits a job to `host`, and returns the job's id. If no ticket arrives, the client retries
+    /// on any running host.
     pub fn submit(&mut self, host: HostIx, order: Order) -> JobId {
         let ms = u64::try_from(order.due_after.as_millis()).unwrap_or(u64::MAX);
         let due = match order.by_time_of_day {
@@ -67,7 +68,7 @@ impl World {
         }
     }
 
-    /// Brings a notification from the store to a host.
+    /// Delivers a notice from the store to a host.
     pub(super) fn notify(&mut self, host: HostIx, notice: Notice) {
         self.mail(
             host,
@@ -76,8 +77,11 @@ impl World {
         );
     }
 
-    /// Has every host submit the same job, as nodes without stored schedules do at a tick: each that is up when its own
-    /// time of day says so, the first of them now. It is due at the tick, whatever `order` says of that.
+    /// Makes every running host submit the same job, as nodes without stored schedules do at a
+    /// tick.
+    ///
+    /// Each host submits when its own wall clock reaches the tick, which is now for the clock that
+    /// is furthest ahead. The job is due at the tick, regardless of `order`.
     pub fn tick(&mut self, order: Order) -> JobId {
         let shown: Vec<u64> = (0..self.hosts.len()).map(|host| self.time_of_day(host)).collect();
         let unix_ms = shown.iter().copied().max().unwrap_or_default();
@@ -122,7 +126,7 @@ impl World {
         self.with_jobs_mut().clients.wanted.insert(job, wanted);
     }
 
-    /// Has the client of a job withdraw it, if nobody has it by then.
+    /// Makes a job's client request its cancellation.
     pub fn cancel(&mut self, job: JobId) {
         self.schedule_jobs(Duration::ZERO, JobsEvent::Client(ClientEvent::Cancel(job)));
     }
@@ -165,7 +169,7 @@ impl World {
         self.with_jobs().store.tied.keys().copied().collect()
     }
 
-    /// All jobs that clients want done.
+    /// Iterates over all jobs that clients have submitted.
     pub fn wanted(&self) -> impl Iterator<Item = (&JobId, &Wanted)> {
         self.with_jobs().clients.wanted.iter()
     }
@@ -190,7 +194,7 @@ impl World {
         }
     }
 
-    /// Notes that a job is submitted at `host`, and returns it.
+    /// Records that a job is submitted to `host`, and returns its spec.
     fn spec(&mut self, host: HostIx, job: JobId) -> Option<JobSpec> {
         let process = (host, self.hosts[host].process);
         let (enqueued_ms, origin) = (self.time_of_day(host), self.hosts[host].id.clone());
@@ -218,7 +222,7 @@ impl World {
         })
     }
 
-    /// A host that is up, as a client finds one; none while all are down.
+    /// Picks a random running host, or returns `None` if all are down or leaving.
     fn any_host(&mut self) -> Option<HostIx> {
         let up = (0..self.hosts.len()).filter(|&host| {
             let it = &self.hosts[host];
@@ -282,7 +286,7 @@ impl World {
     pub(super) fn accepted(&mut self, host: HostIx, job: JobId, accepted: Result<JobId, Refused>) {
         let now = self.now();
         let Some(wanted) = self.with_jobs_mut().clients.wanted.get_mut(&job) else { return };
-        // A client that gets no ticket looks again, and submits the same job again then.
+        // A client that gets no ticket resubmits the job at its next check.
         let Some(stored) = accepted.ok().filter(|_| wanted.accepted.is_none()) else { return };
         wanted.accepted = Some(now);
         wanted.awaits = stored;

@@ -8,13 +8,13 @@ use crate::sim::machines::Input;
 use crate::sim::network::Faults;
 
 impl World {
-    /// Stops a process without killing it: its kernel still takes in what comes.
+    /// Pauses a process. Its kernel still buffers incoming traffic.
     pub fn pause(&mut self, host: HostIx) {
         self.hosts[host].paused = true;
         self.hosts[host].disturbed = true;
     }
 
-    /// Lets a paused process go on. What waited for it comes in at once, its timers among it.
+    /// Resumes a paused process, which immediately handles its buffered inputs and expired timers.
     pub fn resume(&mut self, host: HostIx) {
         self.hosts[host].paused = false;
         let mut backlog = std::mem::take(&mut self.hosts[host].backlog);
@@ -26,8 +26,8 @@ impl World {
         }
     }
 
-    /// Has a process take in what the network brings so much later than it comes, with its timers on time: as one does
-    /// whose receiving thread gets too little of the processor. Returns how late that was before.
+    /// Delays a process's incoming messages by `lag`, as if its receiving thread were starved of
+    /// CPU time. Timers are not delayed. Returns the previous lag.
     pub fn set_lag(&mut self, host: HostIx, lag: Duration) -> Duration {
         self.hosts[host].disturbed = true;
         std::mem::replace(&mut self.hosts[host].lag, lag)
@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    /// Cuts these hosts off from all others, both ways.
+    /// Partitions `hosts` from all other hosts, in both directions.
     pub fn cut_off(&mut self, hosts: &[HostIx]) {
         self.network.set_apart(hosts.iter().copied());
         self.hosts.iter_mut().for_each(|host| host.disturbed = true);
@@ -56,18 +56,18 @@ impl World {
         self.hosts[to].disturbed = true;
     }
 
-    /// Lets healthy members be called dead: for runs whose faults leave no other way.
+    /// Allows healthy members to be declared dead, for runs whose faults make that unavoidable.
     pub fn allow_false_deaths(&mut self) {
         self.false_deaths_allowed = true;
     }
 
-    /// Whether healthy members may be called dead in this run.
+    /// Returns `true` if healthy members may be declared dead in this run.
     pub fn false_deaths_allowed(&self) -> bool {
         self.false_deaths_allowed
     }
 
-    /// Ends every fault: links are whole and fast, stopped processes go on. What is left to mend is
-    /// left to the nodes.
+    /// Clears all network faults and lags, and resumes paused processes. The nodes must then
+    /// recover on their own.
     pub fn calm(&mut self) {
         self.network.faults = Faults::none();
         self.network.unblock_all();

@@ -23,10 +23,10 @@ use crate::store::{Apply, JobRow, Lookup, Register, Registered, SetPaused, Stand
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Writer};
 
-/// The time of day at the world's origin, in milliseconds since the epoch.
+/// The wall-clock time at which the simulation starts, in milliseconds since the Unix epoch.
 const ORIGIN_MS: u64 = 1_700_000_000_000;
 
-/// Not before what was sent earlier by the same way.
+/// Returns the arrival time `at`, delayed if necessary to keep the messages of one route in order.
 pub(super) fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, way: K, at: Instant) -> Instant {
     let last = last.entry(way).or_default();
     *last = at.max(*last);
@@ -34,15 +34,15 @@ pub(super) fn in_order<K: Ord>(last: &mut BTreeMap<K, Instant>, way: K, at: Inst
 }
 
 impl World {
-    /// What the store does to those who ask it.
+    /// Returns the store's fault settings.
     ///
     /// # Panics
-    /// In a world without jobs, as every method that speaks of them.
+    /// Panics if the world does not run jobs, as do the other job-related methods.
     pub fn store_faults(&mut self) -> &mut StoreFaults {
         &mut self.with_jobs_mut().store.faults
     }
 
-    /// Breaks the store as no store may be.
+    /// Injects a deliberate bug into the store.
     pub fn sabotage_store(&mut self, sabotage: Sabotage) {
         self.with_jobs_mut().store.sabotage = Some(sabotage);
     }
@@ -63,7 +63,7 @@ impl World {
         self.with_jobs_mut().store.fail_over(is_loss_detected);
     }
 
-    /// Whether a failover has lost an insert of the job.
+    /// Returns `true` if a failover has lost an insert of the job.
     pub fn was_rolled_back(&self, job: &JobId) -> bool {
         self.with_jobs().store.rolled_back.contains(job)
     }
@@ -78,7 +78,7 @@ impl World {
         self.hosts[host].queues = queues;
     }
 
-    /// What a running host told of handlers that nobody runs.
+    /// Returns the changes of unserved handlers that a running host has reported.
     pub fn service_changes(&self, host: HostIx) -> Vec<ServiceChange> {
         let machines = self.hosts[host].machines.as_ref();
         let changes = machines.and_then(|machines| machines.jobs.as_ref());
@@ -86,7 +86,8 @@ impl World {
         changes.iter().map(|(_, change)| change.clone()).collect()
     }
 
-    /// Makes every attempt in a host's running process end at once with `defect`, or repairs the host.
+    /// Makes every attempt in a host's running process end at once with `defect`. `None` repairs
+    /// the host.
     pub fn set_defect(&mut self, host: HostIx, defect: Option<Act>) {
         let machines = self.hosts[host].machines.as_mut();
         if let Some(jobs) = machines.and_then(|machines| machines.jobs.as_mut()) {
@@ -105,7 +106,7 @@ impl World {
         self.with_jobs_mut().is_one_machine = true;
     }
 
-    /// Lets a host reach the store, or not.
+    /// Sets whether a host can reach the store.
     pub fn set_store_reachable(&mut self, host: HostIx, reachable: bool) {
         let unreachable = &mut self.with_jobs_mut().store.unreachable;
         if reachable {
@@ -115,12 +116,12 @@ impl World {
         }
     }
 
-    /// Sets the time of day that a host shows ahead of the world's, or behind it.
+    /// Sets the offset of a host's wall clock from the simulation's time.
     pub fn set_time_of_day(&mut self, host: HostIx, ahead_ms: i64) {
         self.hosts[host].ahead_ms = ahead_ms;
     }
 
-    /// Sets the time of day that the store shows ahead of the world's, or behind it.
+    /// Sets the offset of the store's wall clock from the simulation's time.
     pub fn set_store_time_of_day(&mut self, ahead_ms: i64) {
         self.with_jobs_mut().store.ahead_ms = ahead_ms;
     }
@@ -132,7 +133,8 @@ impl World {
         self.with_jobs_mut().store.table.apply(now, &set).expect("the model does as it is told");
     }
 
-    /// Sets a mesh-wide limit. Jobs that begin within a second may still exceed it, if any job is held.
+    /// Sets a mesh-wide limit. If jobs have already been submitted, starts in the next second may
+    /// still exceed it.
     pub fn set_limit(&mut self, target: LimitTarget, limit: Limit) {
         let (now, set) =
             (self.store_time(), SetLimit { target, limit: Some(limit), is_default: false });
@@ -140,12 +142,12 @@ impl World {
         let applies_at = self.now() + STARTED_AHEAD_WAIT_MAX * u32::from(has_jobs);
         let store = &mut self.with_jobs_mut().store;
         store.table.apply(now, &set).expect("the model does as it is told");
-        // The revoked claims are not the doing of the next request.
+        // The revoked claims must not be attributed to the next request.
         store.take_changes();
         store.limits_apply_at = applies_at;
     }
 
-    /// Returns `true` while the network, the store or a process is not at its best.
+    /// Returns `true` while any fault affects the network, the store or a process.
     pub(in crate::sim) fn has_faults(&self) -> bool {
         let store = &self.with_jobs().store;
         let StoreFaults { slow, failing, losing, doubting, .. } = store.faults;
@@ -166,17 +168,18 @@ impl World {
         self.with_jobs().store.table.limit_rules()
     }
 
-    /// Whether the queue of a job is paused.
+    /// Returns `true` if the job's queue is paused.
     pub fn is_held_back(&self, job: &JobId) -> bool {
         self.with_jobs().store.table.is_held_back(job)
     }
 
-    /// The row of a job in the store.
+    /// Returns the status of a job's row in the store.
     pub fn standing_of(&self, job: &JobId) -> Option<Standing> {
         self.with_jobs().store.standing(job)
     }
 
-    /// Applies a request that changes no job's standing, at once and without faults.
+    /// Applies a request immediately and without faults. The request must not change any job's
+    /// status.
     pub fn ask<R: crate::store::Request>(&mut self, request: &R) -> R::Response
     where
         crate::store::JobTable: Apply<R>,
@@ -187,7 +190,7 @@ impl World {
         response.expect("the request needs no lease")
     }
 
-    /// Notifies running flows of their arrivals. A notice is lost as often as a datagram.
+    /// Notifies running flows of new mail. Notices are lost at the same rate as datagrams.
     fn hint_flows(&mut self) {
         for (job, digest) in self.with_jobs_mut().store.table.take_mail() {
             let owner = self.standing_of(&job).and_then(|it| it.owner);
@@ -199,7 +202,7 @@ impl World {
         }
     }
 
-    /// Returns how often a resident flow has got a slot again in the running processes.
+    /// Returns how many times resident flows have regained a slot in the running processes.
     pub fn resumptions(&self) -> u32 {
         self.hosts
             .iter()
@@ -208,7 +211,7 @@ impl World {
             .sum()
     }
 
-    /// What the store reports of a job.
+    /// Looks up a job in the store.
     pub fn row_of(&mut self, job: JobId) -> Option<JobRow> {
         let table = &mut self.with_jobs_mut().store.table;
         let lookup = Lookup { jobs: vec![job] };
@@ -221,13 +224,13 @@ impl World {
         self.with_jobs_mut().requests.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// The parts of steals that happened so far.
+    /// Returns the log of steal phases reached so far.
     pub fn steal_steps(&self) -> &[(Instant, HostIx, StealStep)] {
         &self.with_jobs().steal_steps
     }
 
-    /// Lets time pass until `step` comes to pass for the `nth` time from now, at most until `limit`
-    /// is over; returns the host that took it.
+    /// Runs until the given steal phase is reached for the `nth` time, and returns the host that
+    /// reached it. Returns `None` if `limit` elapses first.
     pub fn run_to_step(&mut self, limit: Duration, step: StealStep, nth: usize) -> Option<HostIx> {
         let (end, mut seen) = (self.now() + limit, self.steal_steps().len());
         let mut left = nth;
@@ -257,7 +260,7 @@ impl World {
         self.with_jobs_mut().steal_steps.push((now, host, step));
     }
 
-    /// Registers a process of `node`, and makes its machines of jobs.
+    /// Registers a new process of `host` in the store, and creates its job state machines.
     pub(in crate::sim) fn start_jobs(&mut self, host: HostIx, seed: u64) -> (Generation, Jobs) {
         let now = self.hosts[host].clock.at(self.now());
         let node = self.hosts[host].id.clone();
@@ -302,12 +305,12 @@ impl World {
         }
     }
 
-    /// The time of day that a host shows, in milliseconds since the epoch.
+    /// Returns a host's wall-clock time, in milliseconds since the Unix epoch.
     pub(in crate::sim) fn time_of_day(&self, host: HostIx) -> u64 {
         self.true_ms().saturating_add_signed(self.hosts[host].ahead_ms)
     }
 
-    /// What the clocks of the store show.
+    /// Returns the store's wall-clock and monotonic times.
     pub fn store_time(&self) -> StoreTime {
         let steady_ms = self.true_ms();
         let unix_ms = steady_ms.saturating_add_signed(self.with_jobs().store.ahead_ms);
@@ -333,7 +336,7 @@ impl World {
         self.schedule(after, Event::Jobs(event));
     }
 
-    /// Brings a message to a part of a host's present process.
+    /// Delivers a message to a part of a host's current process, after a mailbox delay.
     pub(in crate::sim) fn mail(&mut self, host: HostIx, from: Part, message: Message) {
         let takes = within(&mut self.rng, &self.network.faults.mailbox);
         let way = (from, message.part());
@@ -344,7 +347,7 @@ impl World {
         self.schedule(at.saturating_since(self.now()), event);
     }
 
-    /// How long one way to the store takes.
+    /// Returns a random one-way delay to the store.
     pub(super) fn store_way(&mut self) -> Duration {
         let faults = self.with_jobs().store.faults.clone();
         let slow = faults.slow > 0.0 && self.rng.f64() < faults.slow;
@@ -355,7 +358,8 @@ impl World {
     pub(super) fn ask_store<const N: usize>(&mut self, host: HostIx, calls: [Call; N]) {
         let now = self.now();
         let mut at = now + self.store_way();
-        // A real store gets all requests of a node in their order, but nothing may rely on that.
+        // Keep the order only within each part. A real store receives all of a node's requests in
+        // order, but no code may rely on that.
         for call in calls.iter().chain(&calls) {
             at = in_order(&mut self.hosts[host].arrivals.to_store, call.part(), at);
         }
@@ -374,7 +378,7 @@ impl World {
         }
     }
 
-    /// A request arrives: it is done, also when the process that sent it has died meanwhile.
+    /// Applies a request that has reached the store, even if its sender has died since.
     fn visit_store(&mut self, host: HostIx, process: u64, call: Call) {
         let now = self.store_time();
         let mut rng = self.rng.fork();
@@ -407,7 +411,7 @@ impl World {
         }
     }
 
-    /// Carries out what the machines of jobs want.
+    /// Executes an effect of the job state machines.
     pub(in crate::sim) fn carry_jobs(&mut self, host: HostIx, output: Output) {
         match output {
             Output::Post(from, message) => self.mail(host, from, message),

@@ -16,7 +16,7 @@ use crate::time::Instant;
 use crate::wire::stream::{FRAME_HEADER_BYTES, Offer, StealFrame, decode_frame, encode_frame};
 
 impl World {
-    /// When a thief last asked a victim, or told it anything.
+    /// Returns when a thief last sent a request or a settlement.
     pub fn last_steal(&self) -> Option<Instant> {
         self.with_jobs().links.last_sent
     }
@@ -50,7 +50,7 @@ impl World {
         );
     }
 
-    /// Opens a connection if it is not open; returns whether it is now.
+    /// Opens the connection if necessary. Returns `true` if it is open.
     fn connect_to(&mut self, link: Link) -> bool {
         if self.with_jobs().links.open.contains_key(&link) {
             return true;
@@ -62,7 +62,7 @@ impl World {
         if !ways || self.hosts[victim].machines.is_none() {
             return false;
         }
-        // Two ways for the connection, two for the handshake, one for the first frame.
+        // Five one-way trips: two to connect, two for the handshake, and one for the first frame.
         let five_ways = (0..5).map(|_| self.network.stream(&mut self.rng)).sum::<Duration>();
         let there = self.now() + five_ways;
         let connection = Connection { greeting, there, back: there };
@@ -88,7 +88,8 @@ impl World {
                 && link.thief_process == process
                 && self.hosts[link.victim].id == *victim
         };
-        // The newest of them, should there be an older process's. Without one it is never sent.
+        // Use the connection to the victim's newest process. Without a connection, the settlement
+        // is dropped.
         let Some(link) = self.with_jobs().links.open.keys().rfind(is_it).copied() else { return };
         let now = self.now();
         self.with_jobs_mut().links.last_sent = Some(now);
@@ -116,7 +117,7 @@ impl World {
         self.schedule_jobs(after, JobsEvent::Link(LinkEvent::ToThief { request, bytes }));
     }
 
-    /// A thief closes its connections: what it asked is not answered any more.
+    /// Closes a thief's connections, and discards its pending requests.
     pub(super) fn disconnect(&mut self, thief: HostIx) {
         let process = self.hosts[thief].process;
         let is_its = |link: &Link| link.thief == thief && link.thief_process == process;

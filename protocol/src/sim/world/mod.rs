@@ -38,22 +38,22 @@ use crate::time::Instant;
 use crate::wire::datagram::{self, MeshId};
 use crate::wire::stream::Request;
 
-/// Datagrams that a socket holds for a process that does not read.
+/// The number of datagrams that a socket buffers for a paused process.
 const SOCKET_BUFFER: usize = 256;
 
-/// What happened in one step: an input to one host, and what came of it.
+/// The result of handling one input on one host.
 #[derive(Debug)]
 pub struct Step<'a> {
-    /// The world after the step.
+    /// The world after the input was handled.
     pub world: &'a World,
-    /// Who acted.
+    /// The host that handled the input.
     pub host: HostIx,
-    /// What it put out.
+    /// The outputs that the host produced.
     pub outputs: &'a [Output],
 }
 
 impl Step<'_> {
-    /// Whether the node's member table may have changed in this step.
+    /// Returns `true` if the node's member table may have changed.
     pub fn touched_the_table(&self) -> bool {
         self.outputs
             .iter()
@@ -68,32 +68,32 @@ pub struct Swap {
     pub before: Option<Record>,
     /// The record after the swap.
     pub after: Record,
-    /// The jobs in the request, each with whether the store created it.
+    /// The jobs in the request, each with a flag for whether the store created it.
     pub jobs: Vec<(JobId, bool)>,
 }
 
-/// A rule that is looked at after every step of a world.
+/// A rule that is checked after every simulation event.
 pub trait Invariant: std::fmt::Debug {
-    /// What it is called when it is broken.
+    /// Returns the name under which violations are reported.
     fn name(&self) -> &'static str;
 
-    /// Whether the rule can break when the store loses commits.
+    /// Returns `true` if the invariant holds only while the store loses no commits.
     fn needs_durable_commits(&self) -> bool {
         false
     }
 
-    /// Looks at one step.
+    /// Checks the invariant after a host has handled an input.
     ///
     /// # Errors
-    /// What is broken, in words.
+    /// Returns a description of the violation.
     fn check(&mut self, _: &Step<'_>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Looks at what a request did in the store.
+    /// Checks the invariant after the store has applied a request.
     ///
     /// # Errors
-    /// What is broken, in words.
+    /// Returns a description of the violation.
     fn check_store(&mut self, _: &World, _: &Applied) -> Result<(), String> {
         Ok(())
     }
@@ -104,7 +104,7 @@ pub trait Invariant: std::fmt::Debug {
     /// Checks a change of a schedule.
     ///
     /// # Errors
-    /// A description of the violation.
+    /// Returns a description of the violation.
     fn check_swap(&mut self, _: &World, _: &Swap) -> Result<(), String> {
         Ok(())
     }
@@ -113,7 +113,7 @@ pub trait Invariant: std::fmt::Debug {
 /// A mesh on virtual time.
 #[derive(Debug)]
 pub struct World {
-    /// What passes between hosts.
+    /// The network between the hosts.
     pub network: Network,
     config: SwimConfig,
     mesh: MeshId,
@@ -122,34 +122,34 @@ pub struct World {
     pub(super) hosts: Vec<Host>,
     /// The host at each address.
     at: HashMap<SocketAddr, HostIx>,
-    /// What their member tables have in common.
+    /// The member records shared by all hosts' tables.
     pub(super) records: Records,
-    /// What their detectors have of Lifeguard.
+    /// The Lifeguard features that the failure detectors use.
     pub(super) parts: Parts,
     /// The host of each name.
     ids: HashMap<NodeId, HostIx>,
     pub(super) names: BTreeMap<String, SocketAddr>,
-    /// The model store: the newest generation of each name.
+    /// The newest generation of each node name. Replaces the store in a world without jobs.
     generations: BTreeMap<NodeId, Generation>,
     pub(super) streams: BTreeMap<u64, Stream>,
     pub(super) next_stream: u64,
     pub(super) invariants: Vec<Box<dyn Invariant>>,
     false_deaths_allowed: bool,
-    /// What a world with jobs has.
+    /// The store, clients and steal connections, if the world runs jobs.
     pub(super) jobs: Option<Box<JobsWorld>>,
-    /// Where events are counted, in a world that is too large to keep them.
+    /// The event counters of a world that is too large to store its events.
     pub(super) tally: Option<Box<Tally>>,
-    /// Whether each step is told.
+    /// Whether every input and output is printed.
     is_traced: bool,
     digest: u64,
     datagrams: u64,
     pub(super) frames: u64,
-    /// Of datagrams and frames.
+    /// The total size of the datagrams and frames sent.
     pub(super) bytes: u64,
 }
 
 impl World {
-    /// A world without hosts, held to `invariants`.
+    /// Creates a world without hosts, which checks `invariants`.
     pub(super) fn of(
         seed: u64,
         config: SwimConfig,
@@ -185,10 +185,10 @@ impl World {
         }
     }
 
-    /// Adds a host with an address of its own. It is down.
+    /// Adds a host with a new address, without starting it.
     ///
     /// # Panics
-    /// When `name` is no node id.
+    /// Panics if `name` is not a valid node id.
     pub fn add(&mut self, name: &str, seeds: &[&str]) -> HostIx {
         let index = self.hosts.len();
         let seeds = seeds.iter().map(ToString::to_string).collect();
@@ -202,7 +202,7 @@ impl World {
         index
     }
 
-    /// Lets a host name resolve.
+    /// Makes the host name `name` resolve to `addr`.
     pub fn resolve(&mut self, name: &str, addr: SocketAddr) {
         self.names.insert(name.to_string(), addr);
     }
@@ -221,7 +221,7 @@ impl World {
         self.start_with(host, generation);
     }
 
-    /// Starts a host that is down with a generation of the caller's choice, as one without a store.
+    /// Starts a stopped host with the given generation, without registering it in the store.
     pub fn start_with(&mut self, host: HostIx, generation: Generation) {
         self.start_machines(host, generation, None);
     }
@@ -259,7 +259,7 @@ impl World {
         self.step(host, Input::Start);
     }
 
-    /// The clock of a new process.
+    /// Returns a clock with a random offset and drift for a new process.
     fn new_clock(&mut self) -> Clock {
         let offset = Duration::from_micros(self.rng.u64(0..1_000_000_000));
         let fast_ppm = match self.jobs.as_ref().map_or(0, |jobs| jobs.drift_ppm()) {
@@ -275,7 +275,7 @@ impl World {
         *newest
     }
 
-    /// Makes the store forget a name: its next generation is the first again.
+    /// Makes the store forget a node name, so that its generations start again from the first.
     pub fn forget_generations(&mut self, host: HostIx) {
         self.generations.remove(&self.hosts[host].id);
     }
@@ -286,7 +286,7 @@ impl World {
         self.hosts[host].wake = None;
     }
 
-    /// Gives a host that is down an address that nobody had.
+    /// Moves a stopped host to a previously unused address.
     pub fn move_host(&mut self, host: HostIx) {
         assert!(self.hosts[host].machines.is_none(), "a running node keeps its address");
         let index = host + 1 + 100 * (1 + self.hosts[host].process as usize);
@@ -296,7 +296,8 @@ impl World {
         self.at.remove(&old);
     }
 
-    /// Tells a node to leave. It keeps running until it is crashed.
+    /// Makes a node leave the mesh. Its process keeps running until [`crash`](Self::crash) is
+    /// called.
     pub fn leave(&mut self, host: HostIx) {
         self.hosts[host].leaving = true;
         self.step(host, Input::Members(members::Input::Leave));
@@ -310,62 +311,62 @@ impl World {
         }
     }
 
-    /// The virtual time.
+    /// Returns the virtual time.
     pub fn now(&self) -> Instant {
         self.queue.now()
     }
 
-    /// Every host, up or down.
+    /// Returns all hosts, including those that are down.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// The settings of every node.
+    /// Returns the SWIM settings that all nodes use.
     pub fn config(&self) -> &SwimConfig {
         &self.config
     }
 
-    /// Datagrams sent so far.
+    /// Returns the number of datagrams sent so far.
     pub fn datagrams(&self) -> u64 {
         self.datagrams
     }
 
-    /// Messages sent so far: datagrams, and frames of streams that exchange state.
+    /// Returns the number of datagrams and gossip stream frames sent so far.
     pub fn messages(&self) -> u64 {
         self.datagrams + self.frames
     }
 
-    /// What these had in bytes, without the headers of IP, UDP and TCP.
+    /// Returns the total size of the messages sent so far, excluding IP, UDP and TCP headers.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// A digest of every step so far: equal for equal runs.
+    /// Returns a digest of the run so far. Identical runs have the same digest.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Whether a host's process is stopped.
+    /// Returns `true` if a host's process is paused.
     pub fn is_paused(&self, host: HostIx) -> bool {
         self.hosts[host].paused
     }
 
-    /// Lets `time` pass.
+    /// Runs the simulation for `time`.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now() + time;
         while self.advance(end) {}
         self.queue.pass_until(end);
     }
 
-    /// Lets the next thing happen, if there is any until `end`; returns whether there was.
+    /// Processes the next event. Returns `false` if none is due by `end`.
     pub(super) fn advance(&mut self, end: Instant) -> bool {
         let Some(event) = self.queue.pop_until(end) else { return false };
         self.take(event);
         true
     }
 
-    /// Lets time pass until `condition` holds, looked at every tenth of a period, for at most
-    /// `limit`; returns how long it took.
+    /// Runs until `condition` holds, checking it ten times per protocol period. Returns the elapsed
+    /// time, or `None` if `limit` elapses first.
     pub fn run_until(
         &mut self,
         limit: Duration,
@@ -421,7 +422,7 @@ impl World {
         }
     }
 
-    /// One input to one host; then its outputs are carried out and the invariants looked at.
+    /// Passes one input to a host, checks the invariants, and executes the outputs.
     fn step(&mut self, host: HostIx, input: Input) {
         let now_ms = self.time_of_day(host);
         let it = &mut self.hosts[host];
@@ -446,7 +447,7 @@ impl World {
         self.set_wake(host);
     }
 
-    /// Holds the world to every invariant.
+    /// Runs `check` on every invariant, and panics at the first violation.
     fn hold(
         &mut self,
         host: HostIx,
@@ -470,7 +471,7 @@ impl World {
         self.hold(host, |world, invariant| invariant.check_store(world, applied));
     }
 
-    /// Takes something that happened into the digest.
+    /// Mixes `bytes` and the current time into the run's digest.
     pub(super) fn digest_in(&mut self, bytes: &[u8]) {
         self.digest =
             xxhash_rust::xxh3::xxh3_64_with_seed(bytes, self.digest) ^ self.queue.now().as_micros();
@@ -550,7 +551,7 @@ impl World {
             }
             Effect::GenerationTooLow { at_least } => {
                 let (id, mine) = (self.hosts[host].id.clone(), self.hosts[host].me().generation);
-                // As a store does: another process that registered since has the name.
+                // As in a real store, a process that has registered since then now owns the name.
                 let newest = self.generations.get(&id).copied().unwrap_or_default();
                 if newest > mine {
                     self.end(host, End::Fenced(newest));
@@ -562,7 +563,8 @@ impl World {
                 let takes = within(&mut self.rng, &self.network.faults.delay);
                 self.schedule(takes, Event::Input { host, process, input });
             }
-            // Joined is for those who wait at the start of a node; here convergence is what counts.
+            // `Joined` matters only to callers that await a node's start. The simulator checks
+            // convergence instead.
             Effect::Load(_) | Effect::Joined | Effect::OwnSeed => {}
             Effect::Refused { holder } => self.end(host, End::Refused(holder)),
             Effect::SeedUnreachable { seed, .. } => self.hosts[host].seeds_down.push(seed),
@@ -595,8 +597,8 @@ impl World {
         }
     }
 
-    /// Has records name their members by the text that is there already: a mesh knows each name as many times as it
-    /// has members.
+    /// Interns the names in `members`. Otherwise every host would allocate its own copy of every
+    /// name.
     pub(super) fn share_names(&self, members: &mut [Member]) {
         for member in members {
             if let Some(host) = self.ids.get(&member.id) {

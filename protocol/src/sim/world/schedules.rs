@@ -91,8 +91,8 @@ impl World {
 
     fn swap(&mut self, host: HostIx, swap: &SwapSchedule) -> StoreResult<Swapped> {
         let (now, before) = (self.store_time(), self.schedule_record(&swap.key));
-        // The invariants of jobs see the swap as an insert. Refusing that insert first makes the store
-        // track its rows.
+        // The job invariants see the swap as an insert. First submit that insert with a forced
+        // failure, so that the simulated store tracks its rows.
         let insert = swap.insert.clone().map(|insert| {
             let mut pending = PendingInserts::default();
             pending.push(Vec::new(), insert.jobs[0].spec.id);

@@ -25,7 +25,7 @@ impl World {
         };
         let receiver = addr.and_then(|addr| self.host_at(addr));
         let request = self.carry_request(request);
-        // Two for the connection, two for the handshake, one for the request.
+        // Count the one-way trips: two to connect, two for the handshake, and one for the request.
         let ways = if request.answer_of_handshake().is_some() { 3 } else { 5 };
         let stream = Stream {
             from: host,
@@ -99,7 +99,7 @@ impl World {
         self.schedule(takes, Event::Answered { stream: id, answer });
     }
 
-    /// The request as its frames carry it.
+    /// Encodes a request as frames, and decodes it again.
     fn carry_request(&mut self, request: &Request) -> Request {
         let mut reader = RequestReader::default();
         let mut read = None;
@@ -113,7 +113,7 @@ impl World {
         read
     }
 
-    /// The answer as its frames carry it.
+    /// Encodes a response as frames, and decodes it again.
     fn carry_response(&mut self, answer: &Response) -> Response {
         let mut reader = ResponseReader::default();
         let mut read = None;

@@ -17,7 +17,7 @@ use crate::store::runs::StoredFlow;
 use crate::store::{SaveStep, Saved, StoreResult};
 use crate::time::Instant;
 
-/// How often a handler sends a request that the store fails.
+/// The maximum number of tries for a handler's store request.
 const TRIES: usize = 3;
 
 pub(in crate::sim::jobs) enum Action {
@@ -42,7 +42,7 @@ pub(super) struct Attempt {
     pub(super) has_hints: Cell<bool>,
     /// Whether the handler has returned or was dropped.
     pub(super) is_concluding: Cell<bool>,
-    /// The executor's answer about the slot.
+    /// Whether the executor granted the latest slot request, once it has replied.
     pub(super) slot: Cell<Option<bool>>,
     pub(super) actions: RefCell<Vec<Action>>,
     /// See [`StepBegan::history`].
@@ -51,7 +51,7 @@ pub(super) struct Attempt {
     journal: RefCell<Journal>,
     loaded_at: Cell<Instant>,
     requests: RefCell<Vec<Request>>,
-    /// The request with the latest batch of notes.
+    /// The number of the request that stores the latest batch of notes.
     notes: Cell<Option<usize>>,
 }
 
@@ -104,7 +104,7 @@ impl Attempt {
         self.wakes_at.update(|known| Some(known.map_or(at, |known| known.min(at))));
     }
 
-    /// Waits until `check` holds, and returns `false` if `limit` is over first.
+    /// Waits until `check` returns `true`. Returns `false` if `limit` elapses first.
     pub(super) async fn within(&self, limit: Duration, check: impl Fn() -> bool) -> bool {
         let end = self.now() + limit;
         until(|| {
@@ -118,7 +118,7 @@ impl Attempt {
         .await
     }
 
-    /// Sends the call that `call` makes of the request's number, and returns that number.
+    /// Passes a new request number to `call`, sends the resulting request, and returns the number.
     pub(super) fn send(&self, call: impl FnOnce(usize) -> Call) -> usize {
         let mut requests = self.requests.borrow_mut();
         let call = call(requests.len());
@@ -149,7 +149,7 @@ impl Attempt {
         self.send(|nth| Call::Step(self.serial, nth, step))
     }
 
-    /// Awaits the reply to a write, and returns `None` if the step may not be stored.
+    /// Awaits the reply to a write. Returns `None` if the write failed or was rejected.
     pub(super) async fn written(&self, nth: usize) -> Option<Saved> {
         let Ok(Reply::Saved(saved)) = self.reply(nth).await else { return None };
         if matches!(saved, Saved::Last | Saved::Cancelled) {

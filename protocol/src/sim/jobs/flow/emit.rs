@@ -6,7 +6,7 @@ use crate::sim::jobs::messages::{Call, Reply};
 use crate::store::StoreResult;
 use crate::store::output::{AppendOutput, Appended, ReadOutput};
 
-/// Takes up the output of earlier attempts, after the journal is loaded.
+/// Loads the output of earlier attempts. The journal must be loaded first.
 pub(super) async fn resume(attempt: &Attempt, has_output: bool) -> StoreResult<()> {
     let mut writer = Writer::new(attempt.journal().run, attempt.job.attempt);
     if has_output {

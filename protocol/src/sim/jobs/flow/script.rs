@@ -7,7 +7,8 @@ use crate::sim::jobs::play::Act;
 /// The timeout of each wait for the signal `go`.
 pub(super) const TIMEOUT_MS: u64 = 700;
 
-/// The remainder of a seed by this number bounds the generations of children and runs that follow.
+/// A script's seed modulo this number is its depth: the maximum levels of children and continued
+/// runs that follow it.
 const DEPTHS: u32 = 3;
 
 /// A sequence of named steps.
@@ -16,7 +17,7 @@ pub(super) type Branch = Vec<(String, Op)>;
 pub(super) enum Op {
     /// Works for this many milliseconds.
     Work(u64),
-    /// Fails, and the handler goes on.
+    /// Fails with an error that the handler catches.
     Declined,
     /// Fails the first attempt.
     Flaky,

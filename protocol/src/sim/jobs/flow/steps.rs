@@ -18,7 +18,7 @@ use crate::store::limits::WAIT_SNOOZE;
 use crate::store::mailbox::{Source, TIMED_OUT, Tie};
 use crate::store::{NewJob, SaveStep, Saved, StepValue};
 
-/// Runs the handler. Each attempt polls the branches of a join in another order.
+/// Runs the handler. Each attempt polls the branches of a join in a different order.
 pub(super) async fn handle(attempt: &Attempt, script: &Script) -> AttemptEnd {
     let mut rng = fastrand::Rng::with_seed(attempt.job.token.0);
     for join in &script.joins {
@@ -124,7 +124,7 @@ impl Step<'_> {
         Ok(value)
     }
 
-    /// Returns when the step has something to replay, or may begin.
+    /// Waits until the step can be replayed or started.
     async fn reach(&self, source: Option<Source>) -> Found {
         let Self { attempt, name, kind } = *self;
         attempt
@@ -175,7 +175,8 @@ impl Step<'_> {
         pending().await
     }
 
-    /// Notes a failure. Its message differs in each attempt, as results do, which exposes a repeat.
+    /// Records a failure. Like a result, the message is unique to the attempt, so a rerun of the
+    /// step is detectable.
     fn fail(&self) -> String {
         let message = format!("declined under {}", self.attempt.job.token.0);
         let failure =

@@ -1,5 +1,5 @@
-//! Loads a simulated flow, polls its handler until that returns, is suspended or is stopped, and ends
-//! the attempt.
+//! Runs one attempt of a simulated flow: loads the flow, polls its handler until it returns,
+//! suspends or is stopped, and determines the result.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -115,7 +115,8 @@ async fn read_events(attempt: &Attempt, question: Question) {
     attempt.journal().learn(question, reply.map(events));
 }
 
-/// Returns `true` if a sleep or a wait goes on, and otherwise sets the timer for the next one.
+/// Wakes the sleeps and waits that are ready, and sets the timer for the next one. Returns `true`
+/// if any was woken.
 fn rouse(attempt: &Attempt, polls: bool) -> bool {
     let branches = &mut attempt.journal().branches;
     let roused = branches.rouse(attempt.now(), polls);
