@@ -1,9 +1,10 @@
 //! Runs job handlers in worker processes, so that a handler that crashes, leaks memory or spins cannot
 //! harm the node.
 //!
-//! The node sends each attempt to a worker as a pass that is started at most once. The job's own retry
-//! policy decides whether and when the job is retried. The exception is a worker process that dies while
-//! it runs several passes: the attempt is then sent again, to run alone, so that only the culprit fails.
+//! The node sends each attempt to a worker as a pass that is started at most once. The job's own
+//! retry policy decides whether and when the job is retried. The exception is a worker process that
+//! dies while it runs several passes: the attempt is then sent again, to run alone, so that only
+//! the job that caused the crash fails.
 //!
 //! The job's timeout is the pass's deadline, so it counts only the time in which the handler could run.
 //! A node that loses its lease drops its handlers at their next poll, but the run in the worker continues
@@ -33,7 +34,7 @@ use crate::handler::not_begun::not_begun;
 use crate::handler::options::JobOptions;
 use crate::handler::progress::ProgressBoard;
 
-/// How an attempt ended, as the worker writes it.
+/// The result of an attempt, as serialized by the worker.
 #[derive(Serialize, Deserialize)]
 enum Ended {
     Succeeded(String),
@@ -60,7 +61,7 @@ impl From<AttemptEnd> for Ended {
             }
             AttemptEnd::BadArguments(error) => Self::BadArguments(error),
             AttemptEnd::Permanent(error) => Self::Permanent(error),
-            // A worker's panics and time-outs end the pass, and never come here.
+            // Panics and timeouts become the pass's outcome, so they never reach this conversion.
             other => Self::Permanent(format!("{other:?}")),
         }
     }
@@ -85,14 +86,15 @@ impl From<Ended> for AttemptEnd {
     }
 }
 
-/// Which attempt the arguments are for: the first line of what the worker is given.
+/// The first line of a worker's input, which identifies the job attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Begun {
     id: JobId,
     attempt: u32,
     max_attempts: u32,
     token: u64,
-    /// Here and not with the pass, which has no room for a whole `tracestate`.
+    /// The trace context. It is sent here because the pass's own trace field cannot hold a full
+    /// `tracestate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trace: Option<String>,
 }
@@ -106,7 +108,7 @@ impl Begun {
         Self { id, attempt: job.attempt, max_attempts, token: job.token.0, trace }
     }
 
-    /// The line, and the job's arguments after it.
+    /// Encodes the header line, followed by the job's arguments.
     fn with(&self, arguments: &str) -> Vec<u8> {
         let mut bytes = serde_json::to_vec(self).expect("numbers are JSON");
         bytes.push(b'\n');
@@ -114,7 +116,8 @@ impl Begun {
         bytes
     }
 
-    /// What [`with`](Self::with) wrote: JSON text has no newline of its own.
+    /// Splits the output of [`with`](Self::with) at the first newline, which compact JSON never
+    /// contains.
     fn read(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
         let end =
             bytes.iter().position(|byte| *byte == b'\n').ok_or("the job header is missing")?;
@@ -151,7 +154,8 @@ impl JobCall<'_> {
     }
 }
 
-/// A span that a forked child does not leave: its subscriber may have locks that threads held which are not there.
+/// An entered span that is leaked in a forked child, because its subscriber's locks may be held by
+/// threads that do not exist there.
 struct EnteredHere {
     span: Option<tracing::span::EnteredSpan>,
     process: u32,
@@ -242,7 +246,7 @@ impl RegisterJob for PassRegistry {
     }
 }
 
-/// Jobs and other closures may have one name.
+/// Returns the closure name for a job type. The prefix prevents collisions with ordinary closures.
 fn closure_name(job: &str) -> String {
     format!("job:{job}")
 }

@@ -138,7 +138,7 @@ pub struct PassesBuilder {
 }
 
 impl PassesBuilder {
-    /// The directory, and what it is to be made for.
+    /// Returns the directory and the requested geometry.
     pub(crate) fn directory(&self) -> (&std::path::Path, Option<Geometry>) {
         (&self.directory, self.geometry)
     }
@@ -227,7 +227,8 @@ impl PassesBuilder {
         self
     }
 
-    /// What [`no_worker_after`](Self::no_worker_after) and [`orphans_after`](Self::orphans_after) said.
+    /// Returns the values of [`no_worker_after`](Self::no_worker_after) and
+    /// [`orphans_after`](Self::orphans_after).
     pub(crate) fn bounds(&self) -> (Duration, Duration) {
         (self.client.no_worker_after, self.reclaimer.orphans_after)
     }
@@ -238,7 +239,8 @@ impl PassesBuilder {
         self
     }
 
-    /// Opens the directory and joins it, as workers, and as a client if it `submits`.
+    /// Opens the directory and starts the worker threads. Also joins as a client if `submits` is
+    /// set.
     pub(crate) fn join(self, submits: bool) -> Result<(PassParts, Placement), PassesError> {
         let host = PassHost::open(&self.directory, self.geometry)?;
         let client = submits.then(|| PassClient::join(&host, self.client)).transpose()?;
@@ -308,10 +310,10 @@ impl PassesBuilder {
     }
 }
 
-/// The two ways to submit: without a mailbox, and by one.
+/// The two handles for submitting passes: the direct client and the actor's address.
 type Submitting = (PassClient, Addr<PassSubmitter>);
 
-/// The first actor that ends by itself ends them all.
+/// Reports the workers as stopped as soon as any pass actor fails.
 async fn watch_deaths(
     mut reports: mpsc::UnboundedReceiver<Death>,
     stop: Arc<watch::Sender<Option<StopReason>>>,
@@ -339,7 +341,7 @@ struct Inner {
     worker: Addr<PassWorker>,
     watchdog: Addr<Watchdog>,
     stopped: watch::Receiver<Option<StopReason>>,
-    /// Where they are not part of a node.
+    /// The state needed to stop the actors. `None` if they belong to a node.
     own: Option<Own>,
 }
 
@@ -356,7 +358,7 @@ impl std::fmt::Debug for PassWorkers {
 }
 
 impl PassWorkers {
-    /// The workers of a node, which end with it.
+    /// Creates the handle for a node's workers, which stop with the node.
     pub(crate) fn of_node(
         registry: PassRegistry,
         worker: Addr<PassWorker>,
@@ -417,7 +419,7 @@ impl PassWorkers {
         };
         let mut held = own.running.lock().await;
         let Some((running, deaths, arbiters)) = held.take() else { return true };
-        // Before the heartbeats stop.
+        // Stop the workers before their heartbeats.
         let ended = actix_rt::time::timeout(deadline, self.0.worker.send(StopWorkers)).await;
         deaths.expect();
         for actor in running.into_iter().rev() {
@@ -429,7 +431,8 @@ impl PassWorkers {
             reason.get_or_insert(StopReason::ShutDown);
             !by_itself
         });
-        // An error within is an actor that has ended already.
+        // Only a timeout counts as failure. A mailbox error means that the actor has already
+        // stopped.
         ended.is_ok()
     }
 

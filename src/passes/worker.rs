@@ -32,7 +32,7 @@ must match all four values. Without them, it is used as it is.
 
 const SECOND_SIGNAL: &str = "received a second signal; exiting without waiting for running passes";
 
-/// What a worker process was told on its command line.
+/// The command-line arguments of a worker process.
 #[derive(Debug, PartialEq, Eq)]
 struct Arguments {
     directory: PathBuf,
@@ -112,21 +112,21 @@ async fn run(builder: PassesBuilder) -> Result<(), Box<dyn std::error::Error>> {
         why = passes.stopped() => Some(why.to_string()),
     };
     tokio::select! {
-        // As long as it takes: what runs is waited for.
+        // Wait for the running passes, without a time limit.
         _ = passes.shutdown(Duration::MAX) => {}
-        // A second signal means not to wait for what runs; other workers run it again.
+        // On a second signal, exit without waiting. Other workers retry the running passes.
         _ = terminate.recv() => return Err(SECOND_SIGNAL.into()),
         _ = interrupt.recv() => return Err(SECOND_SIGNAL.into()),
     }
     failed.map_or(Ok(()), |why| Err(why.into()))
 }
 
-/// Also where nobody reads.
+/// Prints a line, ignoring errors such as a closed pipe.
 fn say(mut to: impl Write, text: &str) {
     let _ = writeln!(to, "{text}");
 }
 
-/// Names of closures in a line.
+/// The maximum number of closure names in the startup message.
 const NAMES_MAX: usize = 8;
 
 fn greeting(arguments: &Arguments, registry: &PassRegistry) -> String {
@@ -194,7 +194,7 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, lexop
     Ok(Command::Run(Arguments { directory, workers, name, geometry }))
 }
 
-/// What this program is called.
+/// Returns the name of this program.
 fn program() -> String {
     let path = std::env::current_exe().unwrap_or_default();
     path.file_stem().map_or("worker".into(), |name| name.to_string_lossy().into_owned())

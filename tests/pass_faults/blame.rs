@@ -1,4 +1,5 @@
-//! A pass that kills its process costs the other passes in that process nothing.
+//! Tests that a pass which kills its process is not counted against the other passes in that
+//! process.
 
 use std::sync::mpsc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Deadlines in processes that are paused, isolated or not disposable, and how workers exit.
+//! Tests deadlines in processes that are paused, in another PID namespace or not disposable, and
+//! how workers exit.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;

@@ -39,7 +39,7 @@ fn disappears(remove: fn(&Path)) {
         remove(&pool.directory);
         for reason in [passes.stopped().await, mesh.stopped().await] {
             let StopReason::ActorDied { actor, reason } = reason else { panic!("{reason}") };
-            // The node's drain charges no job for this actor.
+            // The name matters, because a drain caused by this actor's failure charges no job.
             assert_eq!(actor, "Watchdog");
             assert!(reason.contains(&expected), "{reason}");
         }

@@ -80,7 +80,7 @@ pub(crate) const ROLES: &[Named<Role>] = &[
     ("limited", limited),
 ];
 
-/// The closures of the worker processes.
+/// Registers the test closure called `name`.
 fn register(registry: &PassRegistry, name: &'static str) {
     let echo = |call: &PassCall<'_>| Ok::<_, String>(call.args.to_vec());
     let done = match name {
@@ -123,7 +123,7 @@ fn register(registry: &PassRegistry, name: &'static str) {
         "fork" => registry.register(name, move |call| {
             let stays = call.args == b"stays";
             if call.attempt == 0 {
-                // Forks; the parent ends at once, and the child goes on from here.
+                // Fork. The parent exits immediately, and the child continues here.
                 nix::unistd::daemon(true, true).unwrap();
                 tell(&std::process::id().to_string());
                 if stays {
@@ -146,7 +146,7 @@ fn park() -> ! {
     }
 }
 
-/// A worker that has the closures which its words after the directory name.
+/// Runs a worker process. Its arguments are the directory, followed by the names of its closures.
 fn worker(words: &[&str]) {
     std::panic::set_hook(Box::new(|_| {}));
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
@@ -154,7 +154,7 @@ fn worker(words: &[&str]) {
     let registry = PassRegistry::new();
     let worker = WorkerThread::spawn(&host, registry.clone(), &WorkerOptions::default()).unwrap();
     tell(&format!("worker {}", worker.index().0));
-    // After that, so that no closure tells anything before.
+    // Register the closures last, so that none prints before the line above.
     for name in &words[1..] {
         register(&registry, name.to_string().leak());
     }
@@ -165,7 +165,7 @@ fn worker(words: &[&str]) {
     }
 }
 
-/// A worker process that has joined.
+/// Starts a worker process and waits until it has joined.
 fn start_worker(directory: &Path, closures: &[&str]) -> Process {
     let words = [&[directory.to_str().unwrap()], closures].concat();
     let process = Process::start("worker", &words);
@@ -173,7 +173,7 @@ fn start_worker(directory: &Path, closures: &[&str]) -> Process {
     process
 }
 
-/// Reclaims the dead until something holds.
+/// Runs recovery scans until `holds` returns `true`.
 fn reclaim_until(
     host: &Arc<PassHost>,
     what: &str,
@@ -188,7 +188,7 @@ fn reclaim_until(
     report
 }
 
-/// The next completion, with someone who reclaims the dead.
+/// Waits for the next completion while running recovery scans.
 fn collect_tended(
     host: &Arc<PassHost>,
     client: &PassClient,
@@ -270,7 +270,8 @@ fn forked_and_returns() {
     assert_eq!((end.attempt, end.outcome), (1, returned(b"returns")));
 }
 
-/// Opens, forks, and goes on in the child as an error would tell it to.
+/// Opens the directory and forks. The child then reopens the directory, as the error message
+/// advises.
 fn forker(words: &[&str]) {
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
     let client = join(&host, "before");
@@ -280,7 +281,7 @@ fn forker(words: &[&str]) {
         error.to_string().ends_with("open the pass directory again in this process"),
         "{error}"
     );
-    // Most probably where the parent's mapping was, which the child does not have.
+    // The new mapping probably reuses the address of the parent's, which the child did not inherit.
     let again = PassHost::open(Path::new(words[0]), None).unwrap();
     drop(client);
     drop(host);
@@ -298,7 +299,7 @@ fn forked_and_reopens() {
     assert_eq!(forker.next_line().as_deref(), Some("it works"));
 }
 
-/// A process that a worker of the test has started, and left.
+/// A child process that a worker under test has left behind.
 struct Orphan(Pid);
 
 impl Orphan {
@@ -307,7 +308,7 @@ impl Orphan {
     }
 
     fn is_alive(&self) -> bool {
-        // One that has ended may wait for its heir.
+        // An exited process may remain a zombie until its new parent reaps it.
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.0)).unwrap_or_default();
         let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
         state.is_some_and(|state| !"ZX".contains(state))
@@ -322,13 +323,13 @@ impl Drop for Orphan {
     }
 }
 
-/// Opens when it is told to, and says which file it has.
+/// Opens the directory on command, and prints the pass file's instance id.
 fn starter(words: &[&str]) {
     tell("ready");
     told();
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
     let instance = host.ring().file().unwrap().header().instance_id;
-    // Touches all that has memory.
+    // Read every worker row, to check that its memory is allocated.
     let rows = host.ring().workers().iter().filter(|row| row.holder.epoch.load(SeqCst) == 0);
     assert_eq!(rows.count(), 64);
     tell(&format!("{instance:x?}"));
@@ -361,11 +362,11 @@ fn files(directory: &Path) -> Vec<String> {
     names
 }
 
-/// A small filesystem of its own, gone when dropped.
+/// A small private tmpfs, which is unmounted on drop.
 pub(crate) struct Mounted(tempfile::TempDir);
 
 impl Mounted {
-    /// `None` where this user may not mount.
+    /// Mounts a tmpfs of `bytes` bytes. Returns `None` if this user may not mount.
     pub(crate) fn of_bytes(bytes: u64) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
         let options = format!("size={bytes},mode=0700");
@@ -398,7 +399,7 @@ fn full_filesystem() {
     for tag in 0..3 {
         client.submit(&Pass::named("echo", pattern(tag)).tag(tag)).unwrap();
     }
-    // Takes what is left, to the last page.
+    // Fill the filesystem completely.
     let filler = fs::File::create(mounted.path().join("filler")).unwrap();
     let fill = || {
         use std::io::Write;
@@ -423,7 +424,7 @@ fn full_filesystem() {
     for (tag, end) in (0..).zip(&ends) {
         assert!(end.tag == tag && end.outcome == returned(&pattern(tag)), "{tag}");
     }
-    // Slots that have their memory serve on, and so do others when there is room again.
+    // Slots with allocated buffers keep working. The others work again once space is freed.
     client.submit(&Pass::named("echo", pattern(9)).tag(9)).unwrap();
     assert!(collect(&client, 1)[0].outcome == returned(&pattern(9)));
     drop(filler);
@@ -463,7 +464,7 @@ fn read_only_filesystem() {
     assert_eq!(error, text);
 }
 
-/// A directory with a pass file, and the file's bytes.
+/// Creates a pass directory, and returns it with the path and contents of its pass file.
 fn made() -> (tempfile::TempDir, std::path::PathBuf, Vec<u8>) {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
@@ -564,7 +565,7 @@ fn another_users() {
                     user owns";
         assert_eq!(error, format!("{} {text}", given.display()));
     }
-    // Looking disturbs nobody.
+    // Read-only inspection is harmless, so it is still allowed.
     PassHost::look(path).unwrap();
 }
 
@@ -582,7 +583,7 @@ fn removed_lock_file() {
     );
     assert_eq!(PassHost::open(directory.path(), None).unwrap_err().to_string(), text);
     assert_eq!(PassHost::look(directory.path()).unwrap_err().to_string(), text);
-    // Those who were there go on.
+    // Processes that had already joined keep working.
     client.submit(&Pass::named("echo", b"x".to_vec())).unwrap();
     assert_eq!(collect(&client, 1)[0].outcome, returned(b"x"));
     drop((client, host, worker));
@@ -607,7 +608,7 @@ fn another_boot_in_use() {
                 choose a directory that machines do not share";
     assert_eq!(error, format!("{} {text}", path.display()));
     drop(worker);
-    // Nobody has it any more.
+    // No process uses the file any more.
     until("it is replaced", || PassHost::open(directory.path(), None).is_ok());
 }
 
@@ -696,7 +697,7 @@ fn impossible_numbers() {
     assert_eq!(error, "slots_per_client must be a power of two from 64 to 4096, not 192");
 }
 
-/// Looks through ten minutes of an observer's time, in steps of a tenth of a second.
+/// Runs heartbeat checks every 100 ms for ten minutes of simulated time.
 fn look_for_ten_minutes(host: &Arc<PassHost>) -> ReclaimReport {
     let mut reclaimer = Reclaimer::new(host, ReclaimerOptions::default());
     let mut report = ReclaimReport::default();
@@ -719,7 +720,7 @@ fn stopped_worker() {
     let stopped = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
     waitid(Id::Pid(worker.pid()), stopped).unwrap();
     let report = look_for_ten_minutes(&host);
-    // Its heartbeat and the client's stood still for two thousand graces.
+    // The worker's and the client's heartbeats were stalled for 2,000 grace periods.
     assert!(report.probed >= 2_000, "{report:?}");
     assert_eq!((report.lost.len(), report.clients_lost), (0, 0));
     assert_eq!(host.ring().header().requeued.load(SeqCst), 0);
@@ -770,7 +771,7 @@ fn dead_idle_workers() {
     for _ in 0..200 {
         start_worker(directory.path(), &["echo"]).kill();
     }
-    // Nobody has looked after them, and there are 64 rows.
+    // No watchdog has reclaimed the 200 dead workers, and there are only 64 rows.
     let client = join(&host, "client");
     let _worker = start_worker(directory.path(), &["echo"]);
     client.submit(&Pass::named("echo", b"x".to_vec())).unwrap();
@@ -822,7 +823,7 @@ fn closure_that_registers() {
     let host = open(directory.path());
     let client = join(&host, "client");
     let _worker = start_worker(directory.path(), &["teach"]);
-    // Waits for its closure already.
+    // This pass is submitted before its closure is registered.
     client.submit(&Pass::named("taught", b"y".to_vec()).tag(2)).unwrap();
     client.submit(&Pass::named("teach", b"x".to_vec()).tag(1)).unwrap();
     let mut ends = collect(&client, 2);
@@ -859,8 +860,9 @@ fn different_registries() {
     assert_eq!(collect(&client, 1)[0].outcome, PassOutcome::NoWorker);
 }
 
-/// Asks the same under the same tags as others do, but with its own name in the arguments; tells how
-/// many answers were its own. With `and dies`, tells so after it has submitted, and collects nothing.
+/// Runs a client that uses the same tags as other clients, but puts its own name in the arguments.
+/// It prints how many replies were its own. With `and dies`, it prints a line after submitting, and
+/// collects nothing.
 fn asker(words: &[&str]) {
     let host = PassHost::open(Path::new(words[0]), None).unwrap();
     let name = words[1];
@@ -896,7 +898,7 @@ fn two_clients() {
     askers.iter().for_each(|asker| asker.expect("5000 right"));
 }
 
-/// A client process submits ten passes and is killed.
+/// Starts a client process, lets it submit ten passes, and kills it.
 fn ask_and_die(directory: &Path, name: &str) {
     let words = [directory.to_str().unwrap(), name, "and dies"];
     let mut asker = Process::start("asker", &words);
@@ -918,7 +920,7 @@ fn all_died() {
     let mut worker = start_worker(directory.path(), &["hold"]);
     ask_and_die(directory.path(), "one");
     worker.kill();
-    // Nobody has the directory open. Others go on, in the order of their choice.
+    // No process has the directory open now. New processes can resume the work in any order.
     let host = PassHost::open(directory.path(), None).unwrap();
     let client = join(&host, "one");
     let _worker = start_worker(directory.path(), &["echo"]);
@@ -926,7 +928,7 @@ fn all_died() {
     assert_eq!(client.room(), 64);
 }
 
-/// Leaves ten answers to a client of that name, which is dead.
+/// Produces ten uncollected replies for a dead client called `name`.
 fn leave_answers(host: &Arc<PassHost>, directory: &Path, name: &str) -> Process {
     ask_and_die(directory, name);
     let worker = start_worker(directory, &["echo"]);
@@ -962,7 +964,7 @@ fn strangers_leftovers() {
     let ends = collect(&client, 1);
     assert_eq!((ends[0].tag, ends[0].outcome.clone()), (99, returned(b"new")));
     assert_eq!(client.poll(|end| panic!("{end:?}")), 0);
-    // They are dropped, counted, and their slots serve again.
+    // The old replies were dropped and counted, and their slots are free again.
     assert_eq!(host.ring().header().orphaned.load(SeqCst), 10);
     assert_eq!(client.room(), 64);
 }
@@ -971,7 +973,8 @@ fn strangers_leftovers_later() {
     let directory = tempfile::tempdir().unwrap();
     let host = open_for(directory.path(), 1);
     ask_and_die(directory.path(), "one");
-    // Takes the row, and dies with it. The passes of the first wait still.
+    // The second client takes over the row and also dies. The first client's passes are still
+    // queued.
     ask_and_die(directory.path(), "two");
     let client = join(&host, "two");
     let _worker = start_worker(directory.path(), &["echo"]);
@@ -986,7 +989,7 @@ fn tended_row() {
     let directory = tempfile::tempdir().unwrap();
     let host = open(directory.path());
     let _worker = leave_answers(&host, directory.path(), "one");
-    // A watchdog of another process is looking at the row in this moment.
+    // Hold the row's lock, as another process's watchdog would during a scan.
     let watchdog = open(directory.path());
     let row = meshwork_protocol::passes::ClientIndex(0);
     let looking = watchdog.lock_client(row).unwrap().unwrap();

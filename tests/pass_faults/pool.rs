@@ -42,7 +42,8 @@ fn park() -> ! {
     }
 }
 
-/// Runs until its process dies the first time. Afterwards, returns how many passes ran at once.
+/// Blocks forever on the first attempt. On later attempts, returns how many passes ran
+/// concurrently.
 fn good(is_first: bool) -> u8 {
     static RUNNING: AtomicU8 = AtomicU8::new(0);
     let at_start = RUNNING.fetch_add(1, SeqCst) + 1;
@@ -60,8 +61,8 @@ fn shell(call: &PassCall<'_>) -> Result<Vec<u8>, String> {
     if status.success() { Ok(Vec::new()) } else { Err(status.to_string()) }
 }
 
-/// Sends the signal in the arguments to this thread, so that its handlers have run on return. The
-/// kernel may give a signal from outside to another thread, and nothing shows when that has handled it.
+/// Raises the signal named in the arguments on this thread, so that its handlers have run when this
+/// returns. An external signal could be delivered to another thread at an unknown time.
 fn raise(call: &PassCall<'_>) -> nix::Result<[u8; 0]> {
     nix::sys::signal::raise(str::from_utf8(call.args).unwrap().parse()?).map(|()| [])
 }
@@ -141,7 +142,8 @@ pub(crate) fn script(text: &str) -> Pass<'static> {
     Pass::named("shell", text.as_bytes().to_vec())
 }
 
-/// Returns once a pass without a worker has waited out the client's limit twice.
+/// Waits for the client's `no_worker_after` limit to expire twice, by calling a closure that no
+/// worker has.
 pub(crate) async fn outwait(client: &PassClient) {
     for _ in 0..2 {
         let end = client.call(&Pass::named("unserved", vec![])).await.unwrap();

@@ -5,10 +5,10 @@
 //!
 //! | record | written |
 //! |---|---|
-//! | about `t` | before it submits `t` |
-//! | accepted `t`, refused `t` | after |
-//! | cancelling `t` | before it takes `t` back, which may be too late |
-//! | returned `t` | when it is handed the end of `t`, before the slot is free |
+//! | about `t` | before the client submits `t` |
+//! | accepted `t`, refused `t` | after the submission |
+//! | cancelling `t` | before the client tries to cancel `t`, which may be too late |
+//! | returned `t` | when the client receives the completion of `t`, before the slot is freed |
 //!
 //! A client does one thing at a time, so a kill leaves only the operation in its last record
 //! uncertain. After a fault-free phase in which all slots become free, the test checks the
@@ -63,7 +63,8 @@ const CLIENTS: usize = 3;
 const WORKERS: usize = 4;
 const RECLAIMERS: usize = 2;
 
-/// Rows for twice the clients, so that a successor that misses its predecessor's is seen to.
+/// There are twice as many rows as clients, so that the test detects a successor that misses its
+/// predecessor's row.
 const GEOMETRY: Geometry = Geometry {
     clients: 2 * CLIENTS as u32,
     slots_per_client: 64,
@@ -71,10 +72,10 @@ const GEOMETRY: Geometry = Geometry {
     payload_bytes: 64 << 10,
 };
 
-/// How long the phase without faults may take. It takes a second.
+/// The time limit of the fault-free phase, which normally takes a second.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// Longer than any run: nothing is given up.
+/// A timeout longer than any run, so that nothing expires.
 const NEVER: Duration = Duration::from_secs(100_000);
 
 pub(crate) const TESTS: &[Named<fn()>] =
@@ -83,12 +84,12 @@ pub(crate) const TESTS: &[Named<fn()>] =
 pub(crate) const ROLES: &[Named<Role>] =
     &[("client", client), ("tortured worker", worker), ("reclaimer", reclaimer)];
 
-/// What a token stands for: its arguments, its closure and its end.
+/// The closure, arguments and expected outcome that are derived from a token.
 struct Expected {
     closure: &'static str,
     args: Vec<u8>,
     is_low: bool,
-    /// Taken back as soon as it was submitted.
+    /// Whether the client cancels the pass right after submitting it.
     is_cancelled: bool,
     deadline: Option<Duration>,
 }
@@ -105,7 +106,7 @@ impl Expected {
         };
         let deadline = match closure {
             "hang" => Some(Duration::from_millis(3)),
-            // A worker may be stopped for that long, and kills itself then.
+            // A stopped worker can exceed this deadline, and then kills itself.
             "rotate" if rng.u8(..) < 16 => Some(Duration::from_millis(20)),
             _ => None,
         };
@@ -144,7 +145,7 @@ fn text(args: &[u8]) -> String {
 fn registry() -> PassRegistry {
     let registry = PassRegistry::new();
     registry.register("rotate", |call| Ok::<_, String>(rotated(call.args))).unwrap();
-    // Long enough for its worker to be killed or stopped within.
+    // This closure runs long enough for its worker to be killed or stopped meanwhile.
     let slow = |call: &PassCall<'_>| {
         std::thread::sleep(Duration::from_millis(2));
         Ok::<_, String>(rotated(call.args))
@@ -182,7 +183,7 @@ fn worker(words: &[&str]) {
     worker.join();
 }
 
-/// Reclaims the others until it is told to stop.
+/// Recovers dead workers and clients until it is told to stop.
 fn reclaimer(words: &[&str]) {
     let host = open(words[0]);
     let is_told = told_to_stop();
@@ -224,10 +225,10 @@ enum Record {
     Refused,
     Cancelling,
     Returned,
-    /// Returned with an end that is not the closure's.
+    /// The token returned with an unexpected outcome.
     Wrong,
     Poisoned,
-    /// Submits nothing any more.
+    /// The client has stopped submitting.
     Quiet,
 }
 
@@ -246,7 +247,7 @@ const RECORDS: [Record; 8] = [
 struct Pen(File);
 
 impl Pen {
-    /// One write of fewer bytes than a pipe keeps together.
+    /// Writes one record. It is smaller than `PIPE_BUF`, so the write is atomic.
     fn write(&mut self, record: Record, token: u64) {
         let mut bytes = [record as u8; 9];
         bytes[1..].copy_from_slice(&token.to_le_bytes());
@@ -254,7 +255,8 @@ impl Pen {
     }
 }
 
-/// Submits tokens and collects their ends. When it is told to, submits no more; then it is killed.
+/// Submits tokens and collects their completions. On command it stops submitting, and keeps
+/// collecting until it is killed.
 fn client(words: &[&str]) {
     let [directory, name, first, seed] = words else { panic!("four words") };
     let host = open(directory);
@@ -308,25 +310,26 @@ fn record(end: &Completion<'_>) -> Record {
     }
 }
 
-/// What the ledger knows of a token.
+/// The ledger's record of one token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Entry {
     is_accepted: bool,
     is_refused: bool,
-    /// Its client was killed between "about" and "accepted".
+    /// Whether the client was killed between "about" and "accepted".
     is_in_doubt: bool,
     returned: u32,
-    /// Returns that were the last record of a killed client.
+    /// How many times the token's return was the last record of a killed client.
     last_words: u32,
-    /// Its client was killed after it had begun to take it back, and before it was told the end.
+    /// Whether the client was killed after it started to cancel the token, and before it received
+    /// the completion.
     may_be_cancelled: bool,
 }
 
-/// The book of one client's name.
+/// The token history of all clients with one name.
 #[derive(Debug, Default)]
 struct Ledger {
     tokens: HashMap<u64, Entry>,
-    /// What the present client has begun to take back.
+    /// The tokens that the current client has started to cancel.
     cancelling: Vec<u64>,
     last: Option<(Record, u64)>,
     wrong: u64,
@@ -354,7 +357,7 @@ impl Ledger {
         self.poisoned += u64::from(record == Record::Poisoned);
     }
 
-    /// The client was killed.
+    /// Records that the client was killed.
     fn close(&mut self) {
         self.is_quiet = false;
         for token in self.cancelling.drain(..) {
@@ -373,7 +376,7 @@ impl Ledger {
         self.tokens.keys().filter(own).max().map_or(first, |last| last + 1)
     }
 
-    /// Tokens that break what is claimed, and how often a return came twice as it may.
+    /// Returns the tokens that violate the guarantees, and the number of repeated returns.
     fn audit(&self, client: usize) -> (Vec<(u64, Entry)>, u64) {
         let mut faults = Vec::new();
         let mut repeated = 0;
@@ -392,25 +395,25 @@ impl Ledger {
     }
 }
 
-/// A process that is started again whenever it ends.
+/// A process that is restarted whenever it exits.
 struct Place {
-    /// While it can be signalled.
+    /// The process's id and stdin, while it can be signalled.
     running: Mutex<Option<(Pid, ChildStdin)>>,
     ledger: Mutex<Ledger>,
 }
 
-/// What all places share.
+/// The state shared by the supervisors of all processes.
 struct Stage {
     directory: PathBuf,
     seed: u64,
     is_over: AtomicBool,
     is_quiet: AtomicBool,
-    /// Ends that nobody had caused.
+    /// Process exits that the test did not cause.
     unexpected: Mutex<Vec<String>>,
 }
 
 impl Stage {
-    /// Keeps a place filled until all is over.
+    /// Restarts a process whenever it exits, until the test is over.
     fn keep(&self, place: &Place, role: &str, index: usize) {
         let directory = self.directory.to_str().unwrap();
         for life in 0_u64.. {
@@ -447,7 +450,7 @@ impl Stage {
                 let token = u64::from_le_bytes(bytes[1..].try_into().unwrap());
                 place.ledger.lock().unwrap().note(RECORDS[usize::from(bytes[0])], token);
             }
-            // Nobody signals a number that may be another's by now.
+            // Clear the PID before reaping the process, so that a reused PID is never signalled.
             let mut running = place.running.lock().unwrap();
             *running = None;
             let status = waitpid(pid, None).unwrap();
@@ -469,7 +472,7 @@ impl Place {
 
     fn tell(&self) {
         if let Some((_, stdin)) = &mut *self.running.lock().unwrap() {
-            // One that has just ended does not hear it; its successor is told.
+            // If the process has just exited, its successor gets the command instead.
             let _ = writeln!(stdin, "stop");
         }
     }
@@ -520,7 +523,7 @@ fn torture() {
     report(&stage, clients, &host, kills, stops);
 }
 
-/// Kills and stops for so long. How often each.
+/// Kills and stops random processes for `time`. Returns the numbers of kills and stops.
 fn strike(places: &[Arc<Place>], time: Duration, seed: u64) -> (u64, u64) {
     let mut rng = Rng::with_seed(seed);
     let begun = Instant::now();
@@ -577,7 +580,7 @@ fn report(stage: &Stage, clients: &[Arc<Place>], host: &PassHost, kills: u64, st
         wrong += ledger.wrong;
         poisoned += ledger.poisoned;
         for entry in ledger.tokens.values() {
-            // What was in doubt and returned had been submitted.
+            // If an in-doubt token returned, it must have been submitted.
             let is_ended = entry.returned > 0 || entry.may_be_cancelled;
             submitted += u64::from(entry.is_accepted || entry.is_in_doubt && is_ended);
             returned += u64::from(is_ended);

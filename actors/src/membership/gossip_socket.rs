@@ -46,13 +46,13 @@ use crate::transport::links::{Connector, LinkError, Stream, connect};
 use crate::transport::listener::{Admitted, listen};
 use crate::transport::refusals::Refusals;
 
-/// Time for a peer to send its whole request and take the whole response.
+/// The timeout for a peer to send its whole request and read the whole response.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for this node to do the same at a peer, the connection included.
+/// The timeout for this node to connect to a peer, send a request and read the response.
 const EXCHANGE_TIMEOUT: Duration = SERVE_TIMEOUT;
 
-/// Pause after the system failed to receive: an error that stays must not take the whole arbiter.
+/// The backoff after a failed receive, so that a persistent error cannot monopolize the arbiter.
 const RECEIVE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The actors that the socket sends to.
@@ -77,21 +77,22 @@ pub struct Recipients {
 
 /// The sockets of the gossip port, bound but not yet served.
 pub struct Bound {
-    /// For datagrams.
+    /// The socket for datagrams.
     pub udp: std::net::UdpSocket,
-    /// For streams, on the same port.
+    /// The listener for streams, on the same port.
     pub tcp: std::net::TcpListener,
-    /// The address of both.
+    /// The address of both sockets.
     pub addr: SocketAddr,
 }
 
-/// Tries at a free port for both, when the caller left the choice to the system.
+/// The number of attempts to find a port that is free for both UDP and TCP, if the caller passed
+/// port 0.
 const BIND_TRIES: usize = 32;
 
 /// Binds UDP and TCP on the same port.
 ///
 /// # Errors
-/// The system's, when the address is not this machine's or the port is taken.
+/// Returns the OS error if the address is not local or the port is in use.
 pub fn bind(addr: SocketAddr) -> io::Result<Bound> {
     let mut tries = if addr.port() == 0 { BIND_TRIES } else { 1 };
     loop {
@@ -100,7 +101,8 @@ pub fn bind(addr: SocketAddr) -> io::Result<Bound> {
         let addr = udp.local_addr()?;
         match std::net::TcpListener::bind(addr) {
             Ok(tcp) => {
-                // A system that grants less loses more in a flood, which probes by stream make up for.
+                // If the OS grants a smaller buffer, a flood drops more datagrams. TCP probes
+                // compensate for that.
                 let _ =
                     rustix::net::sockopt::set_socket_recv_buffer_size(&udp, RECEIVE_BUFFER_BYTES);
                 udp.set_nonblocking(true)?;
@@ -113,7 +115,7 @@ pub fn bind(addr: SocketAddr) -> io::Result<Bound> {
     }
 }
 
-/// The actor.
+/// The actor that does all network I/O on the gossip port.
 pub struct GossipSocket {
     endpoint: Endpoint,
     datagrams: Datagrams,
@@ -125,10 +127,11 @@ pub struct GossipSocket {
 }
 
 impl GossipSocket {
-    /// Takes the sockets over; called on the arbiter that serves them.
+    /// Creates the actor from bound sockets. Call this on the arbiter that will serve them.
     ///
     /// # Panics
-    /// When the sockets cannot be registered with the runtime: the node cannot live then.
+    /// Panics if the sockets cannot be registered with the runtime, because the node cannot run
+    /// without them.
     pub fn new(
         endpoint: Endpoint,
         connector: Arc<dyn Connector>,
@@ -186,7 +189,7 @@ impl Actor for GossipSocket {
     type Context = FairContext<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        // One byte more than allowed, so that a longer datagram is seen to be longer.
+        // The extra byte makes an oversized datagram detectable.
         let buffer = vec![0; datagram_buffer_bytes(DATAGRAM_BYTES_MAX + 1)];
         ctx.add_stream(stream::unfold((self.udp.clone(), buffer), |(udp, mut buffer)| async {
             Some((receive(&udp, &mut buffer).await, (udp, buffer)))
@@ -229,7 +232,8 @@ async fn receive(udp: &UdpSocket, buffer: &mut [u8]) -> Arrived {
     }
 }
 
-/// Some systems report the refusal of an earlier send where one receives; the socket goes on.
+/// Returns whether `error` belongs to an earlier send. Some systems report a refused send on the
+/// next receive. The socket remains usable.
 fn is_of_a_send(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
 }
@@ -321,8 +325,10 @@ impl Handler<Dial> for GossipSocket {
     }
 }
 
-/// The addresses of a target, one at least, in an order that differs each time: a name may stand for several nodes, and
-/// one that is down must not always come first. `me` is left out where there are others.
+/// Resolves a target to at least one address. Excludes `me` if there are other addresses.
+///
+/// The order is random, because a name may resolve to several nodes, and a node that is down must
+/// not always come first.
 async fn resolve(to: &Target, me: SocketAddr) -> Result<Vec<SocketAddr>, DialError> {
     let name = match to {
         Target::Addr(addr) => return Ok(vec![*addr]),
@@ -345,7 +351,7 @@ async fn resolve(to: &Target, me: SocketAddr) -> Result<Vec<SocketAddr>, DialErr
     Ok(found)
 }
 
-/// A stream to the first of the addresses that takes one, or what the last one said.
+/// Connects to the first address that accepts a connection, or returns the last error.
 async fn connect_any(
     connector: &dyn Connector,
     addrs: &[SocketAddr],
@@ -406,7 +412,7 @@ async fn serve(
             None => {}
         }
     };
-    // A closed mailbox means that the node is stopping: closing the stream says so.
+    // A closed mailbox means that the node is stopping, so close the stream without a response.
     let response = members.send(PeerRequest { from: peer, request }).await.unwrap_or(None);
     for frame in response.iter().flat_map(response_frames) {
         channel.send(&frame).await?;

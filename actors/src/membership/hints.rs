@@ -27,7 +27,7 @@ pub struct Hints {
 }
 
 impl Hints {
-    /// Hints signed by `identity`, addressed by `table`.
+    /// Creates a sender that sends hints as `identity` and looks up addresses in `table`.
     pub fn new(
         identity: Arc<Identity>,
         metrics: Arc<Metrics>,

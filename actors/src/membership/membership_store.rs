@@ -64,7 +64,7 @@ pub struct Recipients {
     pub notices: Recipient<NodeNotice>,
 }
 
-/// The result of a request by stream.
+/// The result of a TCP request.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Dialled {
@@ -78,7 +78,7 @@ pub struct MembershipStore {
     driver: Driver<Members>,
     table: Arc<ArcSwap<MemberTable>>,
     subscribers: Subscribers<MembershipEvent, MembershipSnapshot>,
-    /// The requests of peers that were not answered yet.
+    /// The reply channels of unanswered requests from peers.
     requests: HashMap<u64, oneshot::Sender<Response>>,
     next_request: u64,
     story: Story,
@@ -152,7 +152,8 @@ impl Carrier for MembershipStore {
             Effect::Event(event) => {
                 let now = self.driver.now();
                 self.story.tell(now, self.driver.machine(), &event);
-                // The first event of an exchange publishes the table for all of them.
+                // Publish the table only for the first event of an exchange. It already reflects
+                // the later events.
                 if self.table.load().epoch < event.epoch {
                     self.publish_table();
                 }
@@ -316,7 +317,8 @@ impl Handler<Leave> for MembershipStore {
         self.input(Input::Leave, ctx);
         let announced = self.recipients.announce_leave.send(AnnounceLeave);
         Box::pin(async move {
-            // A prober that is gone says nothing more; the others find out by probing.
+            // If the prober has stopped, nothing is announced. Peers then detect the departure by
+            // probing.
             let _ = announced.await;
         })
     }

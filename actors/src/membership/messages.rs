@@ -45,22 +45,24 @@ pub struct Transmit {
     pub message: Vec<u8>,
 }
 
-/// The node has other keys from now on, for `GossipSocket`. Answered when they hold for datagrams and streams.
+/// Replaces the keys of `GossipSocket`. The reply is sent once datagrams and streams use the new
+/// keys.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SetKeyring(pub Keyring);
 
-/// A datagram of this mesh arrived, for `SwimProber`.
+/// An incoming datagram of this mesh, for `SwimProber`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Received {
-    /// The address that it came from.
+    /// The source address.
     pub from: SocketAddr,
-    /// The datagram, opened.
+    /// The decrypted and decoded datagram.
     pub datagram: Datagram,
 }
 
-/// Sends a request to a peer by stream, for `GossipSocket`. Answered within its time limits.
+/// Asks `GossipSocket` to send a request to a peer over TCP. The socket's timeouts bound the wait
+/// for the reply.
 #[derive(Message)]
 #[rtype(result = "Result<(Sender, Response), DialError>")]
 pub struct Dial {
@@ -70,18 +72,18 @@ pub struct Dial {
     pub request: Request,
 }
 
-/// A peer's request by stream, for `MembershipStore`. Answered with the response, or none to close the
-/// stream without one.
+/// A peer's TCP request, for `MembershipStore`. The reply is the response, or `None` to close the
+/// stream without responding.
 #[derive(Message)]
 #[rtype(result = "Option<Response>")]
 pub struct PeerRequest {
-    /// The peer, as its greeting named it.
+    /// The peer, as identified in the handshake.
     pub from: Sender,
     /// The request.
     pub request: Request,
 }
 
-/// What datagrams said of members and loads, for `MembershipStore`.
+/// The member records and load reports from incoming datagrams, for `MembershipStore`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct MembersHeard(pub Heard);
@@ -91,22 +93,24 @@ pub struct MembersHeard(pub Heard);
 #[rtype(result = "()")]
 pub struct MemberVerdict(pub Verdict);
 
-/// Nobody answers this node, or somebody does again, for `MembershipStore`.
+/// Notifies `MembershipStore` that this node has become isolated (`true`) or has reconnected
+/// (`false`).
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct IsolationChanged(pub bool);
 
-/// How long present members take to answer, asked of `SwimProber`; those that never were asked are left out.
+/// Requests the round-trip times of present members from `SwimProber`. Members that were never
+/// probed are omitted.
 #[derive(Message)]
 #[rtype(result = "Vec<(NodeId, Duration)>")]
 pub struct ReadRoundTrips;
 
-/// The loads of other members as gossip has brought them, asked of `MembershipStore`.
+/// Requests the gossiped load reports of other members from `MembershipStore`.
 #[derive(Message)]
 #[rtype(result = "Vec<LoadReport>")]
 pub struct ReadLoads;
 
-/// This node has other tags from now on, for `MembershipStore`.
+/// Asks `MembershipStore` to replace this node's tags.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SetTags(pub Tags);
@@ -116,7 +120,8 @@ pub struct SetTags(pub Tags);
 #[rtype(result = "()")]
 pub struct SpreadChanged(pub Changed);
 
-/// Tells some members that this node leaves, for `SwimProber`. Answered when the datagrams are sent.
+/// Asks `SwimProber` to notify some members that this node is leaving. The reply follows once the
+/// datagrams are sent.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AnnounceLeave;
@@ -131,25 +136,26 @@ pub struct JoinSeeds(pub Vec<String>);
 #[rtype(result = "()")]
 pub struct LeasesListed(pub Vec<(Owner, SocketAddr)>);
 
-/// Leaves the mesh, for `MembershipStore`: the own record becomes Left, and some members are told.
-/// Answered when they were.
+/// Asks `MembershipStore` to leave the mesh: it marks this node's record `Left` and notifies some
+/// members, and then replies.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Leave;
 
-/// The store has given this node a new generation, for `MembershipStore`.
+/// Notifies `MembershipStore` that the store has given this node a new generation.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct GenerationChanged(pub Generation);
 
-/// Something happened to a member, for the actors of this node that must not miss it: the first is
-/// this node's own joining, and each later one is the next by its epoch. They are sent by `do_send`,
-/// and are bounded by the rate of changes in the mesh.
+/// A membership event, for the local actors that must not miss any.
+///
+/// The first event is this node's own join, and the others follow in epoch order. They are sent
+/// with `do_send`, so only the rate of membership changes bounds them.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub struct MembershipChanged(pub MembershipEvent);
 
-/// A present member's load is news, for `Stealer`.
+/// A new load report of a present member, for `Stealer`.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub struct LoadChanged(pub LoadReport);
@@ -161,12 +167,12 @@ pub struct LoadChanged(pub LoadReport);
 #[rtype(result = "Option<NodeId>")]
 pub struct OwnerOf(pub String);
 
-/// The store has jobs for this node, for `DequeOwner`. A peer or the lease keeper sends it.
+/// Notifies `DequeOwner` that the store has jobs for this node. Sent by a peer or the lease keeper.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Nudged(pub Nudge);
 
-/// A peer that had no jobs to give when it was asked has some now, for `Stealer`.
+/// Notifies `Stealer` that a peer, which had no jobs at the last steal request, has some now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SurplusHinted {
@@ -186,12 +192,13 @@ pub struct Surveyed {
     pub survey: Survey,
 }
 
-/// Somebody has cancelled a job that runs here, for `LeaseKeeper`: its next renewal says which.
+/// Notifies `LeaseKeeper` that a job running on this node was cancelled. The next lease renewal
+/// identifies the job.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct JobCancelled;
 
-/// Jobs that were accepted here have ended at another node, for `ResultCollector`.
+/// Notifies `ResultCollector` that jobs accepted by this node have finished on another node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct EndedElsewhere {
@@ -213,7 +220,7 @@ pub struct LinksChanged(pub Arc<Links>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub enum RelayHint {
-    /// The body of a datagram that would not reach this node.
+    /// A datagram body for a node that datagrams cannot reach.
     Body(NodeId, Body),
     /// A hint for one process, or for all nodes.
     Hint(Option<NodeId>, Hint),
@@ -229,7 +236,7 @@ pub struct Relayed {
     pub body: Body,
 }
 
-/// Another process awaits jobs, for `ResultCollector`.
+/// Notifies `ResultCollector` that another process awaits some jobs.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Watched {

@@ -12,17 +12,18 @@ use tracing::field::debug;
 
 use crate::runtime::throttle::Throttle;
 
-/// Lines in [`WINDOW`]: the joining of a mesh of hundreds is told whole, a storm is not.
+/// The maximum number of log lines per [`WINDOW`]. This suffices for joining a mesh of hundreds of
+/// nodes, but truncates a storm of changes.
 const LINES_MAX: u32 = 500;
 const WINDOW: Duration = Duration::from_secs(10);
-/// Members whose past is kept besides those in the table.
+/// The number of extra entries allowed for members that are no longer in the table.
 const GONE_MAX: usize = 256;
 
 /// Logs membership changes.
 #[derive(Debug)]
 pub(super) struct Story {
     past: HashMap<NodeId, Past>,
-    /// From this many on those that are in no table any more are forgotten.
+    /// The number of entries at which those of members no longer in the table are pruned.
     past_max: usize,
     lines: Throttle,
 }
@@ -33,17 +34,17 @@ impl Default for Story {
     }
 }
 
-/// What is remembered of a member.
+/// The earlier facts about a member that its log lines include.
 #[derive(Debug, Default)]
 struct Past {
-    /// Where it was last, and in which generation, for when it comes back; `None` while it has not joined.
+    /// The member's last address and generation, used to recognize a rejoin. `None` until it joins.
     last: Option<(SocketAddr, Generation)>,
-    /// When it said something to this node.
+    /// When this node last received a message from the member.
     heard: Option<Instant>,
 }
 
 impl Story {
-    /// A node has said something.
+    /// Records that a message from `from` has arrived.
     pub(super) fn hear(&mut self, now: Instant, from: &NodeId) {
         if let Some(past) = self.past.get_mut(from) {
             past.heard = Some(now);
@@ -106,7 +107,7 @@ impl Story {
         }
     }
 
-    /// Forgets those of whom the table has no record any more, once they are many.
+    /// Removes the members that are no longer in the table, once there are many entries.
     fn forget(&mut self, members: &Members) {
         if self.past.len() >= self.past_max {
             let known: HashSet<&NodeId> = members.table().map(|member| &member.id).collect();

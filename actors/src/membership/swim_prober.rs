@@ -36,7 +36,7 @@ use crate::runtime::metrics::Metrics;
 
 /// The actors that the prober sends to.
 pub struct Recipients {
-    /// `GossipSocket`, or what stands between.
+    /// `GossipSocket`, or a proxy in front of it.
     pub transmit: Recipient<Transmit>,
     /// `GossipSocket`.
     pub dial: Recipient<Dial>,
@@ -50,7 +50,7 @@ pub struct Recipients {
     pub links: Recipient<LinkObserved>,
 }
 
-/// The result of a ping by stream.
+/// The result of a TCP ping.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct StreamPinged {
@@ -58,18 +58,19 @@ struct StreamPinged {
     by: Option<Sender>,
 }
 
-/// The actor.
+/// The actor that probes members to detect failures.
 pub struct SwimProber {
     driver: Driver<Detector>,
     load: Arc<LoadCell>,
     metrics: Arc<Metrics>,
-    /// The last probe that began, by its number, and what was answered before it.
+    /// The latest probe: its sequence number, the count of answered probes when it started, and its
+    /// span.
     probe: Option<(u32, u64, Span)>,
     recipients: Recipients,
 }
 
 impl SwimProber {
-    /// An actor that carries `detector`.
+    /// Creates the actor that drives `detector`.
     pub fn new(
         detector: Detector,
         load: Arc<LoadCell>,
@@ -120,8 +121,11 @@ impl Carrier for SwimProber {
         self.driver.machine_mut().handle(now, Input::Load(load));
     }
 
-    /// A probe has a span, from its first ping to its answer, its end, or the next probe. Over a far link its answer
-    /// comes later, and what is recorded is that of the one before.
+    /// Publishes the metrics and maintains each probe's tracing span.
+    ///
+    /// A span lasts from the first ping until the probe is answered, fails, or the next probe
+    /// starts. On a slow link the ack arrives after that, so the span records the previous probe's
+    /// ack.
     fn publish(&mut self, _: &mut FairContext<Self>) {
         self.publish_metrics();
         if let Some(silent) = self.driver.machine_mut().take_silent() {
@@ -223,7 +227,7 @@ impl Handler<AnnounceLeave> for SwimProber {
         }
         self.dispatch(ctx);
         Box::pin(async move {
-            // A peer that is not told finds out by probing.
+            // A peer that misses the announcement detects the departure by probing.
             futures_util::future::join_all(announcements).await;
         })
     }

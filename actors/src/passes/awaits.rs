@@ -9,13 +9,14 @@ use tokio::sync::oneshot;
 use super::client::pass::{Completion, PassOutcome};
 use super::messages::{ExpectPass, ExpectPasses};
 
-/// Those who await passes of one client.
+/// The callers that await the passes of one client.
 ///
-/// A slot may be another pass's before the end of its last one is told here, so the passes are what
-/// counts. There are no more than PassSubmitter's mailbox and the client's slots hold together.
+/// A slot may be reused before its previous pass's completion arrives here, so waiters are keyed by
+/// pass and not just by slot. Their number is bounded by the capacity of `PassSubmitter`'s mailbox
+/// plus the client's slots.
 #[derive(Default)]
 pub struct PassAwaits {
-    /// By slot; of each, by generation.
+    /// The waiters, indexed by slot, each with the generation of its pass.
     places: Vec<Vec<(u64, Waiter)>>,
 }
 
@@ -25,7 +26,7 @@ enum Waiter {
 }
 
 struct Batch {
-    /// Of each pass; those that are missing as if they were never begun.
+    /// One completion per pass. Unfinished passes have a `Cancelled` placeholder.
     ends: Vec<Completion<'static>>,
     missing: usize,
     reply: Option<oneshot::Sender<Vec<Completion<'static>>>>,
@@ -36,12 +37,12 @@ fn missing(pass: PassId) -> Completion<'static> {
 }
 
 impl PassAwaits {
-    /// Someone awaits a pass.
+    /// Registers a caller that awaits one pass.
     pub fn expect_one(&mut self, ExpectPass { pass, reply }: ExpectPass) {
         self.put(pass, Waiter::One(reply));
     }
 
-    /// Someone awaits several passes together.
+    /// Registers a caller that awaits a batch of passes.
     pub fn expect_many(&mut self, ExpectPasses { passes, reply }: ExpectPasses) {
         let batch = Rc::new(RefCell::new(Batch {
             ends: passes.iter().map(|pass| missing(*pass)).collect(),
@@ -67,7 +68,7 @@ impl PassAwaits {
         Some(place.swap_remove(at).1)
     }
 
-    /// A pass has ended. Whether someone awaited it.
+    /// Delivers a completion. Returns whether a caller was registered for the pass.
     pub fn ended(&mut self, end: Completion<'static>) -> bool {
         match self.take(end.pass) {
             None => false,
@@ -131,7 +132,7 @@ mod tests {
         assert_eq!(answer.try_recv().unwrap().pass, pass(1, 2));
     }
 
-    /// The client frees a slot before it tells of the end.
+    /// The client frees a slot before it delivers the completion.
     #[test]
     fn the_next_pass_of_a_slot_may_be_expected_before_the_end_of_the_last_is_told() {
         let mut awaits = PassAwaits::default();

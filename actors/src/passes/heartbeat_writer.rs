@@ -12,11 +12,11 @@ use meshwork_protocol::limits::PASS_BEAT_EVERY;
 
 use super::directory::heartbeat::Heartbeat;
 
-/// The actor.
+/// The actor that writes this process's heartbeats.
 pub struct HeartbeatWriter(Heartbeat);
 
 impl HeartbeatWriter {
-    /// A writer for the rows of this host.
+    /// Creates the actor.
     pub fn new(heartbeat: Heartbeat) -> Self {
         Self(heartbeat)
     }

@@ -37,27 +37,29 @@ pub struct SubmitBatch(pub Vec<Pass<'static>>);
 #[rtype(result = "usize")]
 pub struct Cancel(pub u64);
 
-/// These passes are about to be submitted: answer when all have ended, in this order.
+/// Registers a caller for passes that are about to be submitted. The reply is sent when all have
+/// finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ExpectPasses {
     /// The passes, all of one client.
     pub passes: Vec<PassId>,
-    /// Takes the ends, in the order of the passes.
+    /// Receives the completions, in the order of `passes`.
     pub reply: oneshot::Sender<Vec<Completion<'static>>>,
 }
 
-/// A pass is about to be submitted: answer when it has ended.
+/// Registers a caller for a pass that is about to be submitted. The reply is sent when it has
+/// finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ExpectPass {
     /// The pass.
     pub pass: PassId,
-    /// Takes its end.
+    /// Receives the completion.
     pub reply: oneshot::Sender<Completion<'static>>,
 }
 
-/// These passes have ended.
+/// A batch of finished passes.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Completed(pub Vec<Completion<'static>>);
@@ -137,7 +139,7 @@ pub type PassDelivery = Delivery<PassEvent, WorkersPresent>;
 /// A message to the `Watchdog` that subscribes to [`PassEvent`]s.
 pub type SubscribePasses = Subscribe<PassEvent, WorkersPresent>;
 
-/// The process of some workers has ended.
+/// Reports that a worker process has exited.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ProcessEnded(pub(super) ProcessIdentity);

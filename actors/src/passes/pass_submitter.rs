@@ -68,7 +68,8 @@ impl PassSubmitter {
         Ok(answer)
     }
 
-    /// Looks for replies from this arbiter, between its other tasks, for as long as they come quickly.
+    /// Polls for replies on this arbiter, between its other tasks, for as long as they arrive
+    /// quickly.
     fn poll_inline(&self) {
         if let Some(mut poller) = self.client.poll_inline() {
             actix_rt::spawn(async move {

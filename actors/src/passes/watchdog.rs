@@ -38,14 +38,15 @@ use crate::runtime::subscribers::{Publisher, Subscribers};
 pub struct Watchdog {
     host: Arc<PassHost>,
     reclaimer: Reclaimer,
-    /// Of the last input or deadline.
+    /// The findings from handling the last input or timer.
     report: ReclaimReport,
-    /// The first error of the last input or deadline.
+    /// The first error from handling the last input or timer.
     error: Option<io::Error>,
     awaited: HashMap<ProcessIdentity, SpawnHandle>,
     subscribers: Subscribers<PassEvent, WorkersPresent>,
     on_removal: Option<Box<dyn FnOnce(String) + Send>>,
-    /// The client of this process, and what its running passes had reported at the last look.
+    /// This process's client. `progress` holds the reports of its running passes as of the last
+    /// poll.
     client: Option<ClientIndex>,
     progress: Vec<PassProgress>,
 }
@@ -96,7 +97,7 @@ impl Watchdog {
         }
     }
 
-    /// Waits for the end of a process, to probe its rows at once.
+    /// Watches a process, so that its rows are probed as soon as it exits.
     fn await_end(&mut self, process: ProcessIdentity, ctx: &mut FairContext<Self>) {
         if process == self.host.process() || self.awaited.contains_key(&process) {
             return;
@@ -110,7 +111,7 @@ impl Watchdog {
                 };
                 self.awaited.insert(process, ctx.spawn(wait.into_actor(self)));
             }
-            // Its heartbeat will tell.
+            // The stalled heartbeat will reveal the exit instead.
             Some(Err(error)) => tracing::warn!(
                 %error,
                 runbook = "docs/RUNBOOK.md#system-limits",
@@ -121,7 +122,7 @@ impl Watchdog {
     }
 }
 
-/// What subscribers are told of a scan.
+/// Converts a scan's report into events for subscribers.
 fn events(report: &ReclaimReport) -> impl Iterator<Item = PassEvent> {
     let lost = report.lost.iter().cloned().map(PassEvent::WorkerLost);
     let joined = report.joined.iter().cloned().map(PassEvent::WorkerJoined);
@@ -181,7 +182,7 @@ fn awaited(process: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 async fn wait_for(ended: AsyncFd<OwnedFd>) {
-    // An error would be of the reactor's end.
+    // An error only means that the reactor has shut down.
     let _ = ended.readable().await;
 }
 

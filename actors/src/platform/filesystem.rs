@@ -5,14 +5,14 @@
 use std::io;
 use std::path::Path;
 
-/// Where a filesystem keeps its files.
+/// The kind of storage behind a filesystem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {
-    /// On a disk of this machine, as far as is known.
+    /// A local disk, as far as is known.
     Disk,
-    /// In memory: they are gone when the machine restarts.
+    /// Memory, so files are lost on reboot.
     Memory,
-    /// Elsewhere, or possibly so; with the name of the kind.
+    /// Storage that is or may be remote. Contains the name of the filesystem type.
     Network(&'static str),
 }
 
@@ -30,7 +30,7 @@ impl Medium {
         }
     }
 
-    /// By the numbers of `statfs(2)` on Linux.
+    /// Classifies a filesystem by the magic number that `statfs(2)` returns on Linux.
     pub fn of_magic(magic: u32) -> Self {
         match magic {
             0x0102_1994 | 0x8584_58f6 => Self::Memory,
@@ -49,19 +49,19 @@ impl Medium {
 /// A mounted filesystem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filesystem {
-    /// Where it keeps its files.
+    /// The kind of storage behind the filesystem.
     pub medium: Medium,
-    /// What this user may still write.
+    /// The space available to this user.
     pub free_bytes: u64,
-    /// Whether it is mounted `noexec`; known on Linux alone.
+    /// Whether the filesystem is mounted `noexec`. Detected only on Linux.
     pub is_noexec: bool,
 }
 
 impl Filesystem {
-    /// That of a file or folder which is there.
+    /// Returns the filesystem of an existing file or folder.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the OS error if the path cannot be examined.
     pub fn of(path: &Path) -> io::Result<Self> {
         examine(path)
     }

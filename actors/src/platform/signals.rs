@@ -54,7 +54,8 @@ mod unix {
         u64::from_str_radix(set.trim(), 16).ok()
     }
 
-    /// A child inherits ignored signals. Asking `sigaction` instead would need unsafe code.
+    /// Tests whether a child shell survives SIGHUP, because children inherit ignored signals.
+    /// Calling `sigaction` instead would need unsafe code.
     fn survives_hangup(shell: &mut Command) -> bool {
         shell.args(["-c", "kill -HUP $$"]).output().is_ok_and(|it| it.status.success())
     }

@@ -34,7 +34,8 @@ use crate::runtime::metrics::Metrics;
 use crate::transport::entropy::random;
 use crate::transport::links::{Connector, LinkError, Stream, connect};
 
-/// What is read of a stream in one call, unless a frame is longer: most frames come with their length.
+/// The size of one read, unless a frame is longer. Most frames then arrive in the same read as
+/// their length prefix.
 const READ_BYTES: usize = 2 << 10;
 
 /// The size of one read of a [`Reader`], whose frames are batches.
@@ -42,19 +43,20 @@ const BATCH_READ_BYTES: usize = 16 << 10;
 
 type Buffered = BufReader<Box<dyn Stream>>;
 
-/// This node, as one end of streams.
+/// This node's end of its connections.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// Who it is.
+    /// The node's identity.
     pub identity: Arc<Identity>,
-    /// Its keys, which may change at any time.
+    /// The node's keys, which may change at any time.
     pub keyring: Arc<ArcSwap<Keyring>>,
-    /// Its counters.
+    /// The node's counters.
     pub metrics: Arc<Metrics>,
 }
 
 impl Endpoint {
-    /// One that speaks as `me` and runs nothing, such as a node that has not registered yet.
+    /// Creates an endpoint that identifies as `me` but runs no jobs, such as for a node that has
+    /// not registered yet.
     pub fn without_lease(
         mesh: MeshIdentity,
         me: Sender,
@@ -70,10 +72,11 @@ impl Endpoint {
         }
     }
 
-    /// Makes the handshake on a stream that this node has opened; returns who is there.
+    /// Performs the handshake on an outgoing stream, and returns the channel and the peer's
+    /// identity.
     ///
     /// # Errors
-    /// [`LinkError`], at the latest after [`HANDSHAKE_TIMEOUT`].
+    /// Returns a [`LinkError`] if the handshake fails or exceeds [`HANDSHAKE_TIMEOUT`].
     pub async fn initiate(
         &self,
         port: Port,
@@ -83,7 +86,8 @@ impl Endpoint {
         Ok((channel, self.local(port).accept(hello)?))
     }
 
-    /// Opens a stream to the steal port of `member`, and checks that its generation answers.
+    /// Opens a stream to the steal port of `member`, and checks that the peer has the expected id
+    /// and generation.
     pub(crate) async fn dial_member(
         &self,
         connector: &dyn Connector,
@@ -101,10 +105,11 @@ impl Endpoint {
         Ok(channel)
     }
 
-    /// Who is at the other end of a stream to a gossip port, of whichever mesh.
+    /// Returns the identity of the peer on a stream to a gossip port, even if it belongs to another
+    /// mesh.
     ///
     /// # Errors
-    /// As [`Endpoint::initiate`].
+    /// Returns the same errors as [`Endpoint::initiate`].
     pub async fn identify(&self, stream: Box<dyn Stream>) -> Result<Sender, LinkError> {
         Ok(self.greet(Port::Gossip, stream).await?.1.from)
     }
@@ -126,11 +131,12 @@ impl Endpoint {
         timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or(Err(LinkError::ResponseTimeout))
     }
 
-    /// Makes the handshake on a stream that a peer has opened; returns who that is. `may_reply` is asked once the
-    /// opening is found good, before the costly part.
+    /// Performs the handshake on an incoming stream, and returns the channel and the peer's
+    /// identity. `may_reply` is called after the opening message is validated, and before the
+    /// expensive part of the handshake.
     ///
     /// # Errors
-    /// As [`Endpoint::initiate`].
+    /// Returns the same errors as [`Endpoint::initiate`].
     pub async fn respond(
         &self,
         port: Port,
@@ -172,14 +178,14 @@ impl Endpoint {
     }
 }
 
-/// A stream to a peer that has passed the handshake. After any error it is of no more use.
+/// A stream to a peer that has completed the handshake. It is unusable after any error.
 pub struct Channel {
     frames: Frames,
     keys: Keys,
 }
 
 impl Channel {
-    /// Whether to open a new one: see [`Cipher::is_outdated`].
+    /// Returns whether the channel should be replaced. See [`Cipher::is_outdated`].
     pub fn is_outdated(&self) -> bool {
         self.keys.is_outdated()
     }
@@ -187,25 +193,27 @@ impl Channel {
     /// Writes one message, within [`RESPONSE_TIMEOUT`].
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// Returns a [`LinkError`] if the write fails or times out, or the channel's key was removed.
     pub async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), LinkError> {
         let frame = self.keys.cipher()?.seal(message)?;
         self.frames.write(&frame).await
     }
 
-    /// Reads one message; `None` when the peer closed the stream between frames. The caller bounds the time.
+    /// Reads one message, or returns `None` if the peer closed the stream between frames. The
+    /// caller must apply a timeout.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// Returns a [`LinkError`] if the read fails, the frame is invalid, or the channel's key was
+    /// removed.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, LinkError> {
         let Some(payload) = self.frames.read_frame(frame_len).await? else { return Ok(None) };
         Ok(Some(self.keys.cipher()?.open(&payload)?))
     }
 
-    /// Reads one message that must come, within [`RESPONSE_TIMEOUT`].
+    /// Reads one message, which must arrive within [`RESPONSE_TIMEOUT`].
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// Returns a [`LinkError`] if receiving fails, times out or reaches the end of the stream.
     pub async fn expect<T: DeserializeOwned>(&mut self) -> Result<T, LinkError> {
         let received = timeout(RESPONSE_TIMEOUT, self.receive()).await;
         received.map_err(|_| LinkError::ResponseTimeout)??.ok_or_else(closed)
@@ -275,10 +283,10 @@ impl Keys {
     }
 }
 
-/// A stream, cut into frames.
+/// A stream of length-prefixed frames.
 struct Frames<S = Buffered> {
     stream: S,
-    /// Where its bytes count as gossip.
+    /// The metrics to update, if the stream's bytes count as gossip.
     gossip: Option<Arc<Metrics>>,
 }
 
@@ -298,7 +306,7 @@ impl<S: AsyncBufRead + Unpin> Frames<S> {
         self.read_frame(handshake_len).await?.ok_or_else(closed)
     }
 
-    /// The next payload, of the length that `bounded` allows.
+    /// Reads the next frame's payload. `bounded` decodes its length and checks it against a limit.
     async fn read_frame(
         &mut self,
         bounded: fn([u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamError>,
@@ -309,7 +317,8 @@ impl<S: AsyncBufRead + Unpin> Frames<S> {
         let mut header = [0; FRAME_HEADER_BYTES];
         self.stream.read_exact(&mut header).await?;
         let len = bounded(header)?;
-        // Grows with what arrives: a peer that announces a megabyte and sends nothing costs nothing.
+        // The buffer grows as data arrives, so a peer cannot consume memory just by announcing a
+        // large frame.
         let mut payload = Vec::with_capacity(len.min(READ_BYTES));
         (&mut self.stream).take(len as u64).read_to_end(&mut payload).await?;
         if payload.len() < len { Err(closed()) } else { Ok(Some(payload)) }
@@ -331,7 +340,7 @@ pub(crate) mod tests {
         Arc::new(Keyring::new(keys.iter().map(|&byte| Key::from_bytes(&[byte; 32]))).unwrap())
     }
 
-    /// A node of a sealed mesh.
+    /// Returns an endpoint of an encrypted mesh.
     pub(crate) fn endpoint(name: &str, generation: u64) -> Endpoint {
         let me = Sender { node: NodeId::new(name).unwrap(), generation: Generation(generation) };
         let (mesh, gossip) =

@@ -2,10 +2,11 @@
 
 use zeroize::Zeroizing;
 
-/// `N` random bytes.
+/// Returns `N` random bytes.
 ///
 /// # Panics
-/// When the system has none to give. Nothing can be sealed then, and the node stops with that reason.
+/// Panics if the OS provides no randomness. Encryption is then impossible, and the node stops with
+/// that reason.
 pub fn random<const N: usize>() -> Zeroizing<[u8; N]> {
     let mut bytes = Zeroizing::new([0; N]);
     getrandom::fill(&mut *bytes).expect("the operating system failed to provide random bytes");

@@ -44,7 +44,7 @@ impl Connector for TcpConnector {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// Nothing listens there, or the network failed.
+    /// Nothing listens at the address, or the network failed.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// No connection within [`CONNECT_TIMEOUT`].
@@ -53,10 +53,10 @@ pub enum LinkError {
     /// No answer within [`RESPONSE_TIMEOUT`].
     #[error("no response within {RESPONSE_TIMEOUT:?}")]
     ResponseTimeout,
-    /// The peer did not take a frame within [`RESPONSE_TIMEOUT`].
+    /// The peer did not read a frame within [`RESPONSE_TIMEOUT`].
     #[error("sending a frame timed out after {RESPONSE_TIMEOUT:?}")]
     WriteTimeout,
-    /// The peer's address has begun too many handshakes, or this one before.
+    /// The peer's address exceeded the rate limit for handshakes, or the handshake was replayed.
     #[error(
         "handshake rejected: either it is a replay of an earlier one, or the peer's address has \
          exceeded the rate limit for handshakes"
@@ -77,7 +77,7 @@ pub enum LinkError {
     /// A payload arrived for a service that does not run.
     #[error("the service that a payload is for does not run on this node")]
     NoService,
-    /// What came is not the protocol's.
+    /// The peer's data violates the protocol.
     #[error(transparent)]
     Stream(#[from] StreamError),
 }
@@ -85,7 +85,7 @@ pub enum LinkError {
 /// Opens a stream within [`CONNECT_TIMEOUT`].
 ///
 /// # Errors
-/// [`LinkError`].
+/// Returns a [`LinkError`] if connecting fails or times out.
 pub async fn connect(
     connector: &dyn Connector,
     to: SocketAddr,

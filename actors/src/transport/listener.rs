@@ -24,22 +24,23 @@ use crate::transport::channel::{Channel, Endpoint};
 use crate::transport::links::LinkError;
 use crate::transport::refusals::Refusals;
 
-/// Pause after the system refused to accept a stream: what it lacks, it lacks at once again.
+/// The backoff after a failed `accept`, because an immediate retry would hit the same resource
+/// shortage.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A peer that has passed the handshake.
 pub struct Admitted {
-    /// Its stream.
+    /// The channel to the peer.
     pub channel: Channel,
-    /// Who the handshake says that it is.
+    /// The peer's identity, from the handshake.
     pub peer: Sender,
-    /// Where it connects from.
+    /// The peer's IP address.
     pub source: IpAddr,
-    /// Its place among the listener's connections.
+    /// The connection's entry in the listener's limits.
     pub place: Place,
 }
 
-/// The place of one connection in its listener's limits.
+/// A handle to one connection's entry in its listener's limits.
 pub struct Place(Rc<Listener>, Connection);
 
 impl Place {
@@ -49,7 +50,8 @@ impl Place {
     }
 }
 
-/// Serves each peer in a task of its own, by `serve`. Never returns; when it is dropped, its connections are closed.
+/// Accepts connections, and runs `serve` for each peer in its own task. Never returns. Dropping the
+/// future closes the connections.
 pub async fn listen(
     tcp: TcpListener,
     endpoint: Endpoint,
@@ -81,7 +83,8 @@ pub async fn listen(
             }
         });
         listener.tasks.borrow_mut().insert(connection, task);
-        // Its opening is read before a flood can displace it, and timers have their turn.
+        // Yield so that timers can fire, and the connection's opening message is read before a
+        // flood can displace it.
         yield_now().await;
     }
 }
@@ -143,13 +146,14 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Accepts the next stream. While the system refuses to (no descriptor is free, for one), it tries
-/// again after a pause each, and warns.
+/// Accepts the next stream. On an OS error, such as running out of file descriptors, logs a warning
+/// and retries after a backoff.
 async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            // The peer gave up before its turn: the next one has no part in it.
+            // The peer disconnected before it was accepted, which does not affect other
+            // connections.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 tracing::warn!(

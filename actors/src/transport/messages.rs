@@ -6,8 +6,9 @@ use meshwork_protocol::wire::parcel::Service;
 
 /// Sends payloads to a service on another node.
 ///
-/// They arrive at most once, and in the order of sending. If any may have been lost, the sending service
-/// gets a [`LinkLost`]. A service that accepts [`Unsent`] gets that instead for those that never left.
+/// The payloads arrive at most once, and in order. If any may have been lost, the sending service
+/// gets a [`LinkLost`]. If they were never sent, it gets [`Unsent`] instead, provided that it
+/// accepts that message.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Dispatch {
@@ -29,7 +30,7 @@ pub struct Parcels {
     pub payloads: Vec<Vec<u8>>,
 }
 
-/// Payloads to or from this node may have been lost, or could not be sent.
+/// Reports that payloads to or from the given node may have been lost, or could not be sent.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct LinkLost(pub NodeId);
@@ -38,9 +39,9 @@ pub struct LinkLost(pub NodeId);
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Unsent {
-    /// The node that they were meant for.
+    /// The destination node.
     pub to: NodeId,
-    /// Why they were not sent.
+    /// Why the payloads were not sent.
     pub cause: UnsentCause,
     /// The payloads, in order.
     pub payloads: Vec<Vec<u8>>,
@@ -51,6 +52,6 @@ pub struct Unsent {
 pub enum UnsentCause {
     /// There is no working stream to the node.
     Unreachable,
-    /// They do not fit into the node's queue. Other payloads are not affected.
+    /// The payloads do not fit into the node's queue. Other payloads are not affected.
     Full,
 }

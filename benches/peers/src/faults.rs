@@ -16,10 +16,10 @@ use tokio::net::{TcpStream, UdpSocket};
 use crate::peer::{PeerMesh, config, job, member};
 use crate::scenario::{Ports, fresh_ports, node_name, wait_until};
 
-/// The peer's receive buffer for gossip; what is longer arrives cut and is dropped.
+/// The size of flexiq-mesh's gossip receive buffer. A longer datagram is truncated and dropped.
 const RECEIVE_BUFFER_BYTES: usize = 2_048;
 
-/// What a fault looked like, or what was seen in its place.
+/// Whether a bug reproduced, and a description of the observed behaviour.
 struct Finding {
     shown: bool,
     saw: String,
@@ -41,7 +41,7 @@ const FAULTS: &[Fault] = &[
     ("XOR: one known datagram gives the key away", datagram_gives_the_key_away),
 ];
 
-/// Shows every fault, one a line.
+/// Reproduces every bug, and prints one line for each.
 pub(crate) fn run() -> Result<()> {
     let mut gone = 0;
     for &(name, show) in FAULTS {
@@ -67,7 +67,7 @@ fn ack_outgrows_the_buffer() -> Result<Finding> {
     })
 }
 
-/// The most updates of one ACK that arrive whole.
+/// Returns the maximum number of updates in an ACK that is not truncated.
 fn updates_that_fit(name: fn(usize) -> String) -> Result<usize> {
     let mut updates = 0;
     while ack_bytes(updates + 1, name)? <= RECEIVE_BUFFER_BYTES {
@@ -76,7 +76,7 @@ fn updates_that_fit(name: fn(usize) -> String) -> Result<usize> {
     Ok(updates)
 }
 
-/// The size of an ACK that carries `updates` members.
+/// Returns the size of an ACK that carries `updates` members.
 fn ack_bytes(updates: usize, name: fn(usize) -> String) -> Result<usize> {
     let ack = GossipMessage::Ack { seq: 1, from: name(0) };
     Ok(ack.with_updates((0..updates).map(|index| alive(&name(index))).collect()).encode()?.len())
@@ -110,7 +110,8 @@ fn hostname_seed_is_ignored() -> Result<Finding> {
     never_meet(mesh, "its seed is localhost and a port")
 }
 
-/// Shown when two nodes do not see each other in thirty periods.
+/// Reports the bug as reproduced if two nodes do not discover each other within thirty protocol
+/// periods.
 fn never_meet(mesh: PeerMesh, why: &str) -> Result<Finding> {
     let limit = Duration::from_secs(3);
     let met = mesh.runtime.block_on(wait_until(Instant::now(), limit, || {
@@ -163,7 +164,7 @@ fn leaver_is_not_readmitted() -> Result<Finding> {
         })
     };
 
-    // Twice, because one of its two loops takes the first.
+    // Request shutdown twice, because each request stops only one of the node's two loops.
     mesh.nodes[2].request_shutdown();
     mesh.nodes[2].request_shutdown();
     let left = mesh.runtime.block_on(wait_until(Instant::now(), Duration::from_secs(2), || {
@@ -267,7 +268,8 @@ fn datagram_gives_the_key_away() -> Result<Finding> {
     let length = mesh
         .runtime
         .block_on(async { tokio::time::timeout(limit, listener.recv(&mut datagram)).await })??;
-    // The join's first bytes are its kind, its number and the sender's name and address.
+    // A join datagram starts with known plaintext: its kind, its sequence number, and the sender's
+    // name and address.
     let ping =
         GossipMessage::Ping { seq: 1, from: node_name(0), from_addr: ports.gossip_address() };
     let known = ping.with_updates(vec![alive(&node_name(0))]).encode()?;
@@ -300,7 +302,7 @@ impl Victim {
             (0..jobs).map(|i| job(&format!("job-{i}"), vec![0; payload_bytes])).collect(),
         );
         let victim = Self { mesh, ports };
-        // Answered once, its listener is bound.
+        // One answered request proves that the listener is bound.
         victim.surrendered_to("probe", 0)?;
         Ok(victim)
     }
@@ -309,7 +311,7 @@ impl Victim {
         self.mesh.nodes[0].local_len()
     }
 
-    /// How many jobs a caller that calls itself `thief` gets when it asks for `max_count`.
+    /// Requests `max_count` jobs under the name `thief`, and returns the number received.
     fn surrendered_to(&self, thief: &str, max_count: usize) -> Result<usize> {
         self.mesh.runtime.block_on(async {
             let mut stream = TcpStream::connect(("127.0.0.1", self.ports.steal)).await?;
@@ -324,7 +326,7 @@ fn request(thief: &str, max_count: usize) -> Result<Vec<u8>> {
     Ok(bincode::serialize(&StealRequest { thief_id: thief.to_owned(), max_count })?)
 }
 
-/// The update that says that `name` is alive.
+/// Returns an update that reports `name` as alive.
 fn alive(name: &str) -> MemberUpdate {
     let Member { info, state, incarnation } = member(name, Ports { gossip: 7946, steal: 7947 });
     MemberUpdate { member_id: info.worker_id.clone(), state, incarnation, info }

@@ -2,34 +2,34 @@
 
 use std::time::Instant;
 
-/// Points of each node, the default of both sides.
+/// The number of ring points per node, which is the default in both libraries.
 pub(crate) const VIRTUAL_NODES: u32 = 150;
 
-/// Rounds of each side. Odd, so that the median is a round that happened.
+/// The number of rounds per library. It is odd, so that the median is an actual measurement.
 const ROUNDS: usize = 31;
-/// Keys that every lookup round of either side asks for, the same ones in the same order.
+/// The number of keys per lookup round. Both libraries look up the same keys in the same order.
 const KEYS: usize = 8_192;
-/// How often a lookup round asks for all of them.
+/// The number of times that a round looks up each key.
 const PASSES: u32 = 8;
 /// Joins and leaves in a round of changes.
 const CHANGES: u32 = 8;
 
-/// What a hash ring is timed by. Each call is one batch, so that the call through the trait costs
-/// nothing that counts.
+/// The hash ring operations that are timed. Each call runs a whole batch, so the cost of dynamic
+/// dispatch is negligible.
 pub(crate) trait Ring {
-    /// Asks for the owner of every key.
+    /// Looks up the owner of every key.
     fn look_up(&self, keys: &[String]);
 
     /// Adds a node and removes it again, each visible to readers before the next step.
     fn join_and_leave(&mut self, newcomer: &str);
 }
 
-/// The names of `nodes` nodes, the same for both sides.
+/// Returns `nodes` node names, which both libraries use.
 pub(crate) fn names(nodes: usize) -> Vec<String> {
     (0..nodes).map(|index| format!("node-{index:04}")).collect()
 }
 
-/// The median nanoseconds of one lookup, for each of `rings`.
+/// Returns the median time of one lookup on each ring, in nanoseconds.
 pub(crate) fn lookup_ns(rings: &mut [Box<dyn Ring>]) -> Vec<f64> {
     let keys: Vec<String> = (0..KEYS).map(|i| format!("tenant-{}/object-{i}", i % 97)).collect();
     interleaved(rings, |ring| {
@@ -42,7 +42,7 @@ pub(crate) fn lookup_ns(rings: &mut [Box<dyn Ring>]) -> Vec<f64> {
     .collect()
 }
 
-/// The median nanoseconds of one join and leave, for each of `rings`.
+/// Returns the median time of one join and leave on each ring, in nanoseconds.
 pub(crate) fn change_ns(rings: &mut [Box<dyn Ring>]) -> Vec<f64> {
     interleaved(rings, |ring| {
         for _ in 0..CHANGES {
@@ -54,11 +54,10 @@ pub(crate) fn change_ns(rings: &mut [Box<dyn Ring>]) -> Vec<f64> {
     .collect()
 }
 
-/// The median nanoseconds of `batch` on each ring.
+/// Returns the median time of `batch` on each ring, in nanoseconds.
 ///
-/// Every round runs all rings, in turn first and last, so that no slow moment of the machine
-/// favours one of them; and each timed batch follows an untimed one of the same ring, so that
-/// neither pays for what the other left in the caches.
+/// Every round runs all rings, in alternating order, so that a temporary slowdown favours none. An
+/// untimed batch warms the CPU caches before each timed one.
 fn interleaved(rings: &mut [Box<dyn Ring>], batch: impl Fn(&mut dyn Ring)) -> Vec<f64> {
     let mut times = vec![Vec::with_capacity(ROUNDS); rings.len()];
     for round in 0..ROUNDS {

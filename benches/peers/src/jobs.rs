@@ -48,7 +48,7 @@ enum Side {
 }
 
 impl Side {
-    /// Ours first.
+    /// The libraries that run on SQLite, with meshwork first.
     const SQLITE: [Self; 3] = [Self::OursSqlite, Self::ApalisSqlite, Self::Flexiq];
     const POSTGRES: [Self; 3] = [Self::OursPostgres, Self::ApalisPostgres, Self::Graphile];
 
@@ -62,7 +62,7 @@ impl Side {
         }
     }
 
-    /// What is left of a commit after a power failure.
+    /// Describes whether commits survive a power failure.
     fn durability(self) -> &'static str {
         match self {
             Self::OursSqlite => "synchronous=FULL: a commit is on the disk",
@@ -76,19 +76,19 @@ impl Side {
         }
     }
 
-    /// Jobs of a measurement, so that each takes some seconds.
+    /// Returns the number of jobs per measurement, chosen so that each takes a few seconds.
     fn jobs(self) -> usize {
         match self {
             Self::OursSqlite | Self::OursPostgres => 200_000,
             Self::Graphile => 40_000,
             Self::Flexiq | Self::ApalisPostgres => 20_000,
-            // It is the slower the more there are.
+            // apalis-sqlite slows down as the number of jobs grows.
             Self::ApalisSqlite => 4_000,
         }
     }
 }
 
-/// Runs all sides and prints what came of it.
+/// Measures all libraries and prints the results.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let ours = programs::ours()?;
     let server = Server::start(true);
@@ -107,7 +107,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for round in 0..options.rounds {
         for sides in [Side::SQLITE, Side::POSTGRES] {
             for index in 0..sides.len() {
-                // Who is first changes from round to round.
+                // A different library goes first in each round.
                 let side = sides[(index + usize::from(round)) % sides.len()];
                 let rate = measure(side)?;
                 eprintln!("round {round}: {}: {rate:.0} jobs/s", side.name());
@@ -160,7 +160,7 @@ pub(crate) fn run_side(options: &SideOptions) -> Result<()> {
     Ok(())
 }
 
-/// Jobs a second, of each measurement in its order.
+/// The jobs per second of each measurement, in the order taken.
 struct Comparison(Vec<(Side, f64)>);
 
 impl Comparison {
@@ -168,7 +168,7 @@ impl Comparison {
         self.0.iter().filter(move |measured| measured.0 == side).map(|measured| measured.1)
     }
 
-    /// How many times as many jobs ours does: the median of the rounds' ratios.
+    /// Returns meshwork's throughput relative to `peer`'s, as the median of the per-round ratios.
     fn ratio(&self, ours: Side, peer: Side) -> f64 {
         median(self.rates(ours).zip(self.rates(peer)).map(|(ours, peer)| ours / peer))
     }
@@ -196,7 +196,7 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// What the last line of stdout says: how many times as many jobs ours does.
+/// meshwork's throughput relative to each library, printed as the last line of stdout.
 #[derive(Serialize)]
 struct Ratios {
     sqlite: SqliteRatios,

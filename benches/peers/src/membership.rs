@@ -28,7 +28,8 @@ pub(crate) struct Options {
     json: bool,
 }
 
-/// Times in periods, medians over the runs; `None` where that never happened.
+/// The medians over all runs. Times are in protocol periods, and are `None` if the event never
+/// occurred.
 #[derive(Serialize)]
 struct Figures {
     full_membership_periods: Option<f64>,
@@ -41,7 +42,7 @@ struct Figures {
     messages_per_node_per_s: Option<f64>,
 }
 
-/// Runs each mesh and prints what came of it.
+/// Simulates each library's mesh and prints the results.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let swim = SwimConfig::default();
     let cluster = Cluster {
@@ -88,7 +89,7 @@ impl Figures {
     fn of(runs: &[Forecast], period: Duration) -> Self {
         let periods = |time: Duration| time.as_secs_f64() / period.as_secs_f64();
         let median = |of: &dyn Fn(&Forecast) -> Option<f64>| {
-            // A run in which it never happened is longer than any other.
+            // If the event never occurred in a run, treat its time as infinite.
             let mut values: Vec<f64> =
                 runs.iter().map(|run| of(run).unwrap_or(f64::INFINITY)).collect();
             values.sort_by(f64::total_cmp);
@@ -102,7 +103,7 @@ impl Figures {
             full_membership_periods: median(&|it| it.full_membership.map(periods)),
             detect_first_periods_mean: median(&|it| mean(&it.detected)),
             disseminate_periods_p99: median(&|it| {
-                // Crashes that some never hear of are at its end.
+                // Crashes that some members never learn of rank last in the distribution.
                 let at = (it.crashes.saturating_sub(1) as f64 * 0.99).round() as usize;
                 it.disseminated.get(at).copied().map(periods)
             }),
@@ -145,7 +146,8 @@ fn table(sides: &[(&str, Figures)], options: &Options) -> String {
     text
 }
 
-/// How long a suspicion lasts on both sides; here where others confirm it.
+/// Returns the suspicion timeout that both libraries use. In meshwork, this is the timeout of a
+/// suspicion that other members confirm.
 fn suspicion(cluster: &Cluster) -> Duration {
     let SwimConfig { suspicion_multiplier, protocol_period, .. } = cluster.swim;
     suspicion::timeout(suspicion_multiplier, cluster.nodes, protocol_period)

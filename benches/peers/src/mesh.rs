@@ -30,7 +30,7 @@ pub(crate) struct Options {
     rounds: u8,
 }
 
-/// Both hash rings of `nodes` nodes, or the peer's alone.
+/// Builds each library's hash ring of `nodes` nodes, or only flexiq-mesh's if `peer_only` is set.
 fn hash_rings(nodes: usize, peer_only: bool) -> Result<Vec<Box<dyn hash_ring::Ring>>> {
     let names = hash_ring::names(nodes);
     let mut rings: Vec<Box<dyn hash_ring::Ring>> = vec![Box::new(peer::PeerRing::new(&names))];
@@ -40,7 +40,7 @@ fn hash_rings(nodes: usize, peer_only: bool) -> Result<Vec<Box<dyn hash_ring::Ri
     Ok(rings)
 }
 
-/// Runs every scenario and prints what came of it.
+/// Runs every scenario and prints the results.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let comparison = Comparison {
         converge: CONVERGE_NODES
@@ -59,13 +59,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Runs the hash rings alone and prints what came of it.
+/// Runs only the hash ring scenario and prints the results.
 pub(crate) fn run_hash_ring(peer_only: bool) -> Result<()> {
     print!("{}", HashRings::run(peer_only)?);
     Ok(())
 }
 
-/// What the last line of stdout says. Figures of ours are left out when only the peer ran.
+/// The results, printed as the last line of stdout. meshwork's figures are omitted with
+/// `--peer-only`.
 #[derive(Serialize)]
 struct Comparison {
     converge: Vec<Converge>,
@@ -76,7 +77,7 @@ struct Comparison {
 #[derive(Serialize)]
 struct Converge {
     nodes: usize,
-    /// The median, `null` where most rounds did not converge within the limit.
+    /// The median convergence time, or `null` if most rounds did not converge within the limit.
     peer_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ours_ms: Option<Option<u64>>,
@@ -144,7 +145,7 @@ struct HashRings {
     lookup_ratio_100: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     change_ratio_1000: Option<f64>,
-    /// The peer's, then ours.
+    /// The lookup time of flexiq-mesh, followed by that of meshwork.
     #[serde(skip)]
     lookup_ns: Vec<f64>,
     #[serde(skip)]
@@ -166,7 +167,7 @@ impl HashRings {
     }
 }
 
-/// The peer's time over ours, to two decimals.
+/// Returns flexiq-mesh's time divided by meshwork's, rounded to two decimals.
 fn ratio(sides: &[f64]) -> Option<f64> {
     match *sides {
         [peer, ours] => Some((peer / ours * 100.0).round() / 100.0),
@@ -174,7 +175,7 @@ fn ratio(sides: &[f64]) -> Option<f64> {
     }
 }
 
-/// The median, with a round that never converged above every one that did.
+/// Returns the median time. A round that never converged counts as infinitely long.
 fn median_ms(rounds: &[Option<Duration>]) -> Option<u64> {
     let mut rounds: Vec<Duration> =
         rounds.iter().map(|round| round.unwrap_or(Duration::MAX)).collect();
@@ -250,7 +251,7 @@ impl fmt::Display for HashRings {
     }
 }
 
-/// A median and the rounds that it is the median of.
+/// Formats a median, followed by the individual rounds.
 fn rounds_text(median_ms: Option<u64>, rounds: &[Option<Duration>]) -> String {
     let each: Vec<String> = rounds
         .iter()

@@ -22,10 +22,10 @@ use crate::scenario::{
     CONVERGE_LIMIT, PERIOD, STEAL_JOBS, STEAL_NODES, STEAL_WINDOW, node_name, wait_until,
 };
 
-/// At this many buffered jobs or fewer a node steals: our default.
+/// A node steals if it has at most this many buffered jobs. This is meshwork's default.
 const STEAL_THRESHOLD: u32 = 2;
 
-/// A job that ends when it is told to.
+/// A job that runs until it is released.
 #[derive(Serialize, Deserialize)]
 struct Hold;
 
@@ -40,18 +40,18 @@ async fn hold(_: Hold, released: Data<watch::Receiver<bool>>) -> Result<(), JobE
     Ok(())
 }
 
-/// Nodes of one process, on two threads of their own, with one store in memory.
+/// In-process nodes that share two dedicated threads and one in-memory store.
 struct Nodes {
     nodes: Vec<Mesh>,
     release: watch::Sender<bool>,
     store: Running,
     arbiters: [Arbiter; 2],
-    /// When the others began to start: the seed was there already.
+    /// When the nodes other than the seed began to start.
     begun: Instant,
 }
 
 impl Nodes {
-    /// Node 0 first, then all others together, each with node 0 as its only seed.
+    /// Starts node 0, and then all other nodes concurrently, with node 0 as their only seed.
     async fn start(count: usize) -> anyhow::Result<Self> {
         let arbiters = [Arbiter::new(), Arbiter::new()];
         let [control, work] = &arbiters;
@@ -83,7 +83,7 @@ impl Nodes {
         Ok(Self { nodes, release, store, arbiters, begun })
     }
 
-    /// Time until each sees all the others alive.
+    /// Returns the time until every node sees all others as alive.
     async fn converged(&self) -> Option<Duration> {
         let all = |mesh: &Mesh| mesh.members().present().count() == self.nodes.len();
         wait_until(self.begun, CONVERGE_LIMIT, || self.nodes.iter().all(all)).await
@@ -99,12 +99,12 @@ impl Nodes {
     }
 }
 
-/// Time from the moment the seed has started, when the others begin to start, until every one of
-/// `nodes` nodes sees all the others alive; `None` when that took longer than [`CONVERGE_LIMIT`].
+/// Measures the time from when the seed is up until all `nodes` nodes see each other as alive.
+/// Returns `None` if that exceeds [`CONVERGE_LIMIT`].
 ///
-/// As for the peer: all nodes in this process, node 0 the only seed of the others, a period of
-/// [`PERIOD`], the others started together and not one after the other, the nodes looked at through
-/// [`wait_until`], all of them stopped at the end.
+/// The setup matches flexiq-mesh's. All nodes run in this process with a period of [`PERIOD`]. Node
+/// 0 is the only seed, and the others start concurrently. The nodes are polled with [`wait_until`],
+/// and stopped at the end.
 pub(crate) fn converge(nodes: usize) -> anyhow::Result<Option<Duration>> {
     System::new().block_on(async {
         let nodes = Nodes::start(nodes).await?;
@@ -114,21 +114,21 @@ pub(crate) fn converge(nodes: usize) -> anyhow::Result<Option<Duration>> {
     })
 }
 
-/// What our nodes did with the work of one of them.
+/// The result of the work stealing scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StealOutcome {
     /// Jobs that moved to another node.
     pub(crate) stolen: u64,
-    /// Time from the enqueue of the jobs until no node buffered so few that it would still steal;
-    /// `None` when that took longer than [`STEAL_WINDOW`].
+    /// The time from enqueueing until every node is above its steal threshold, or `None` if that
+    /// exceeded [`STEAL_WINDOW`].
     pub(crate) level: Option<Duration>,
 }
 
 /// Puts [`STEAL_JOBS`] jobs without a key on one of [`STEAL_NODES`] converged nodes, whose buffer
 /// holds them all.
 ///
-/// As for the peer: no job finishes before the outcome is taken, so only a steal moves one; and none
-/// waits in the store, so no node gets one by claiming it.
+/// As with flexiq-mesh, no job finishes during the measurement and none waits in the store, so a
+/// node can get a job only by stealing it.
 pub(crate) fn steal() -> anyhow::Result<StealOutcome> {
     System::new().block_on(async {
         let mesh = Nodes::start(STEAL_NODES).await?;
@@ -144,13 +144,13 @@ pub(crate) fn steal() -> anyhow::Result<StealOutcome> {
     })
 }
 
-/// Our hash ring of `names`.
+/// Builds meshwork's hash ring of `names`.
 pub(crate) fn hash_ring(names: &[String]) -> anyhow::Result<Box<dyn Ring>> {
     let ids = names.iter().map(NodeId::new).collect::<Result<Vec<_>, _>>()?;
     Ok(Box::new(Published(ArcSwap::from_pointee(HashRing::from_members(ids, VIRTUAL_NODES)))))
 }
 
-/// Our hash ring: a snapshot that readers share, replaced by the next at every change.
+/// meshwork's hash ring, as a shared snapshot that is replaced on every change.
 struct Published(ArcSwap<HashRing>);
 
 impl Ring for Published {

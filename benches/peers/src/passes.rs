@@ -37,7 +37,7 @@ pub(crate) struct Options {
     pairs: u8,
 }
 
-/// Runs every scenario and prints what came of it.
+/// Runs every scenario and prints the results.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let comparison = Comparison::run(options.pairs)?;
     if options.json {
@@ -49,7 +49,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Works for a side until the process that started this one ends.
+/// Runs one library's worker until the parent process exits.
 pub(crate) fn run_worker(options: &WorkerOptions) -> Result<()> {
     match options.side {
         WorkerSide::Ours => wait_with(ours::start_worker(&options.directory)),
@@ -62,8 +62,8 @@ fn wait_with<W>(_worker: W) {
     ready_until_the_end();
 }
 
-/// What the last line of stdout says. Throughput is ours over theirs, the rest our time over theirs:
-/// medians of the pairs' ratios.
+/// The results, printed as the last line of stdout. Each ratio divides meshwork's throughput or
+/// time by the other library's, and is the median over all pairs.
 #[derive(Serialize)]
 struct Ratios {
     pairs: u8,
@@ -102,7 +102,7 @@ fn round(ratio: f64) -> f64 {
     (ratio * 1_000.0).round() / 1_000.0
 }
 
-/// Measurements of each floor; the median counts.
+/// The number of measurements of each hardware latency floor. The median is reported.
 const FLOORS: usize = 9;
 
 struct Comparison {
@@ -156,7 +156,7 @@ struct Pairs {
 }
 
 impl Pairs {
-    /// Measures both sides `pairs` times; who is first alternates.
+    /// Measures both sides `pairs` times, alternating which goes first.
     fn run(pairs: u8, what: &str, mut measure: impl FnMut(Side) -> Result<f64>) -> Result<Self> {
         let (mut ours, mut peer) = (Vec::new(), Vec::new());
         for pair in 1..=pairs {
@@ -173,7 +173,7 @@ impl Pairs {
         Ok(Self { ours, peer })
     }
 
-    /// Ours over theirs, pair by pair.
+    /// Returns meshwork's result divided by the peer's, for each pair.
     fn ratios(&self) -> Vec<f64> {
         ratios(&self.ours, &self.peer)
     }
@@ -187,20 +187,21 @@ fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
     ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect()
 }
 
-/// One way to submit, round by round, in nanoseconds for each accepted pass.
+/// The results of one submission method for each round, in nanoseconds per accepted pass.
 struct Submitter {
     name: &'static str,
     burst: Vec<f64>,
     sustained: Vec<f64>,
 }
 
-/// Submitting while a worker drains, by each of [`SUBMITTERS`].
+/// The cost of submitting while a worker drains the queue, for each of [`SUBMITTERS`].
 struct Submit(Vec<Submitter>);
 
-/// One measurement on a fresh side.
+/// A function that takes one measurement with a fresh client and worker.
 type SubmitOnce = fn() -> Result<scenario::SubmitNs>;
 
-/// Who submits: ours and the peer in both arrangements, the channel with both payloads.
+/// The submission methods: meshwork and the peer, each with a worker process and a worker thread,
+/// and the channel with both payloads.
 const SUBMITTERS: [(&str, SubmitOnce); 6] = [
     ("meshwork, worker process", || Ok(scenario::submit_ns(&mut Ours::open(Place::Process)?))),
     ("meshwork, worker thread", || Ok(scenario::submit_ns(&mut Ours::open(Place::Thread)?))),
@@ -229,22 +230,23 @@ impl Submit {
         Ok(Self(submitters))
     }
 
-    /// Ours across processes, against the peer's faster arrangement.
+    /// Compares meshwork across processes with the peer's faster configuration.
     fn ratio_to_peer(&self) -> f64 {
         self.ratio_to(&self.0[2..4])
     }
 
-    /// Ours across processes, against the channel that takes arguments of any length, as ours does.
+    /// Compares meshwork across processes with the channel that also accepts arguments of any
+    /// length.
     fn ratio_to_channel(&self) -> f64 {
         self.ratio_to(&self.0[4..5])
     }
 
-    /// The same against the channel whose messages have 48 bytes, and no other length.
+    /// Compares meshwork across processes with the channel of fixed 48-byte messages.
     fn ratio_to_channel_48(&self) -> f64 {
         self.ratio_to(&self.0[5..])
     }
 
-    /// As [`Self::ratio_to_peer`], with the collecting in the time.
+    /// Compares like [`Self::ratio_to_peer`], but includes the time to collect replies.
     fn ratio_with_collecting(&self) -> f64 {
         let ratio = |peer: &Submitter| median(ratios(&self.0[0].sustained, &peer.sustained));
         self.0[2..4].iter().map(ratio).fold(0.0, f64::max)
@@ -256,7 +258,7 @@ impl Submit {
     }
 }
 
-/// A watchdog's scan of one size, with every row taken and with one.
+/// The time of a watchdog scan at one table size, with all rows occupied and with one.
 struct Scan {
     slots: usize,
     all: Pairs,
@@ -274,7 +276,7 @@ impl Scan {
         Ok(Self { slots, all: run(Occupied::All)?, one: run(Occupied::One)? })
     }
 
-    /// The worse of the two.
+    /// Returns the worse of the two ratios.
     fn ratio(&self) -> f64 {
         self.all.ratio().max(self.one.ratio())
     }

@@ -27,14 +27,14 @@ use crate::scenario::{
     node_name, wait_until,
 };
 
-/// Slots that each node advertises, as many as a node of the demo has.
+/// The number of slots that each node advertises, which matches the demo.
 const THREADS: u16 = 4;
 
-/// How long the loops of a node have to end once they are told to.
+/// The timeout for a node's loops to exit after a shutdown request.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
-/// Time from the moment the seed answers, when the others begin to start, until every one of
-/// `nodes` nodes sees all the others alive; `None` when that took longer than [`CONVERGE_LIMIT`].
+/// Measures the time from when the seed answers until all `nodes` nodes see each other as alive.
+/// Returns `None` if that exceeds [`CONVERGE_LIMIT`].
 pub(crate) fn converge(nodes: usize) -> anyhow::Result<Option<Duration>> {
     let (mesh, started) = PeerMesh::start(nodes)?;
     let took = mesh.all_see_all(started);
@@ -42,20 +42,21 @@ pub(crate) fn converge(nodes: usize) -> anyhow::Result<Option<Duration>> {
     Ok(took)
 }
 
-/// What the thieves know about the victim's backlog.
+/// The source of the thieves' information about the victim's backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backlog {
-    /// What the victim's gossip says, which is all that a user of the peer has.
+    /// The victim's gossip, which is the only source available to users of flexiq-mesh.
     Gossiped,
-    /// The truth, written into each thief's member table by hand. The control: it shows that
-    /// nothing else in the scenario keeps a thief from stealing.
+    /// The true backlog, written directly into each thief's member table. This control shows that
+    /// nothing else in the scenario prevents stealing.
     WrittenByHand,
 }
 
-/// Jobs that the other nodes took in [`STEAL_WINDOW`] from the one that has them all.
+/// Returns how many jobs are stolen within [`STEAL_WINDOW`] from the node that starts with all of
+/// them.
 ///
-/// The victim runs nothing; a thief drains what it stole at once, as a dispatcher with room does,
-/// so it always has too little work.
+/// The victim runs nothing. A thief drains its stolen jobs immediately, like a dispatcher with free
+/// capacity, so it always needs more work.
 pub(crate) fn steal(backlog: Backlog) -> anyhow::Result<u64> {
     let (mesh, started) = PeerMesh::start(STEAL_NODES)?;
     ensure!(
@@ -88,7 +89,7 @@ pub(crate) fn steal(backlog: Backlog) -> anyhow::Result<u64> {
     Ok(stolen)
 }
 
-/// The stealing half of the peer's dispatch loop, on a short timer.
+/// Runs the stealing half of the peer's dispatch loop on a short timer.
 async fn keep_stealing(thief: Arc<MeshNode>) {
     loop {
         if thief.should_steal() {
@@ -101,7 +102,8 @@ async fn keep_stealing(thief: Arc<MeshNode>) {
     }
 }
 
-/// The configuration of a node on loopback: the peer's defaults but for its addresses and period.
+/// Returns a loopback node's configuration, with the peer's defaults except for addresses and
+/// period.
 pub(crate) fn config(ports: Ports, seeds: Vec<String>) -> MeshConfig {
     MeshConfig {
         gossip_port: ports.gossip,
@@ -113,7 +115,7 @@ pub(crate) fn config(ports: Ports, seeds: Vec<String>) -> MeshConfig {
     }
 }
 
-/// A job as the peer's scheduler would hand it over.
+/// Creates a job like those from the peer's scheduler.
 pub(crate) fn job(task: &str, payload: Vec<u8>) -> Job {
     NewJob {
         queue: "default".to_owned(),
@@ -136,7 +138,7 @@ pub(crate) fn job(task: &str, payload: Vec<u8>) -> Job {
     .into_job()
 }
 
-/// A member as the peer's gossip describes one that is alive.
+/// Creates the peer's gossip record of a live member.
 pub(crate) fn member(name: &str, ports: Ports) -> Member {
     Member {
         info: WorkerInfo {
@@ -155,10 +157,10 @@ pub(crate) fn member(name: &str, ports: Ports) -> Member {
     }
 }
 
-/// Some of the peer's nodes on a runtime of their own.
+/// A group of flexiq-mesh nodes on a dedicated runtime.
 ///
-/// Dropping the runtime is what stops them for certain: one `request_shutdown` ends one of a
-/// node's two loops.
+/// Only dropping the runtime stops the nodes reliably, because each `request_shutdown` stops just
+/// one of a node's two loops.
 pub(crate) struct PeerMesh {
     pub(crate) runtime: Runtime,
     pub(crate) nodes: Vec<Arc<MeshNode>>,
@@ -173,15 +175,15 @@ pub(crate) struct Loops {
 }
 
 impl PeerMesh {
-    /// A mesh without nodes.
+    /// Creates a mesh without nodes.
     pub(crate) fn empty() -> anyhow::Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         Ok(Self { runtime, nodes: Vec::new(), loops: Vec::new(), ports: Vec::new() })
     }
 
-    /// Starts `nodes` nodes, of which the first is the seed of the others, and says when the
-    /// second was about to start.
+    /// Starts `nodes` nodes, with the first as the seed. Also returns the time just before the
+    /// second node started.
     pub(crate) fn start(nodes: usize) -> anyhow::Result<(Self, Instant)> {
         let ports = fresh_ports(nodes)?;
         let mut mesh = Self::empty()?;
@@ -206,7 +208,7 @@ impl PeerMesh {
         self.nodes.push(node);
     }
 
-    /// Waits until the node at `ports` answers a ping that tells it nothing.
+    /// Waits until the node at `ports` answers a ping that carries no gossip.
     pub(crate) fn await_answer(&self, ports: Ports) -> anyhow::Result<()> {
         self.runtime.block_on(async {
             let socket = UdpSocket::bind("127.0.0.1:0").await?;
@@ -230,7 +232,7 @@ impl PeerMesh {
         })
     }
 
-    /// Time since `started` until every node sees all the others alive.
+    /// Returns the time from `started` until every node sees all others as alive.
     pub(crate) fn all_see_all(&self, started: Instant) -> Option<Duration> {
         let others = self.nodes.len() - 1;
         self.runtime.block_on(wait_until(started, CONVERGE_LIMIT, || {
@@ -250,7 +252,7 @@ impl PeerMesh {
 pub(crate) struct PeerRing(HashRing);
 
 impl PeerRing {
-    /// A hash ring of `names`, with the peer's default of virtual nodes each.
+    /// Builds a hash ring of `names`, with the peer's default number of virtual nodes.
     pub(crate) fn new(names: &[String]) -> Self {
         let mut ring = HashRing::new(VIRTUAL_NODES as usize);
         names.iter().for_each(|name| ring.add_worker(name));

@@ -7,27 +7,28 @@ use anyhow::{Context, ensure};
 
 /// The sizes of mesh that must converge.
 pub(crate) const CONVERGE_NODES: [usize; 4] = [5, 16, 32, 64];
-/// How long a mesh may take before it counts as never.
+/// The time after which a mesh counts as never converging.
 pub(crate) const CONVERGE_LIMIT: Duration = Duration::from_secs(12);
 /// The probe period of every node.
 pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 
 /// The size of the mesh that steals: one node has the work, the others have none.
 pub(crate) const STEAL_NODES: usize = 5;
-/// Jobs on the one node. They stay unfinished, so only a steal moves them.
+/// The number of jobs on the busy node. They never finish, so only stealing moves them.
 pub(crate) const STEAL_JOBS: usize = 60;
 /// How long the idle nodes may steal.
 pub(crate) const STEAL_WINDOW: Duration = Duration::from_secs(10);
 
-/// How often a scenario looks at the nodes, and so the resolution of what it reports.
+/// The interval at which a scenario polls the nodes, and thus the resolution of its results.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// The name of the `index`th node, the same on both sides.
+/// Returns the name of node `index`, which both libraries use.
 pub(crate) fn node_name(index: usize) -> String {
     format!("node-{index:02}")
 }
 
-/// Looks until `done` or until `limit` has passed since `since`; the time it took, or `None`.
+/// Polls until `done` returns `true`, and returns the time elapsed from `since`. Returns `None`
+/// once that exceeds `limit`.
 pub(crate) async fn wait_until(
     since: Instant,
     limit: Duration,
@@ -52,7 +53,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// The address that the others ping.
+    /// Returns the address that other nodes ping.
     pub(crate) fn gossip_address(self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.gossip))
     }
@@ -65,9 +66,9 @@ impl Ports {
     }
 }
 
-/// Ports for `nodes` nodes that nobody on this machine had a moment ago.
+/// Returns currently unused ports for `nodes` nodes.
 ///
-/// All are held until the last is found, so no two are the same.
+/// All ports stay bound until the last is found, so they are distinct.
 pub(crate) fn fresh_ports(nodes: usize) -> anyhow::Result<Vec<Ports>> {
     let held: Vec<_> = (0..nodes)
         .map(|_| Ports::bind(0, 0))

@@ -49,59 +49,64 @@ use relay::{Asker, Relays};
 use round::Round;
 use silence::Silence;
 
-/// Members that are told of a departure at once, and again each period while the node still runs.
+/// The number of members notified of a departure, immediately and again in each period until the
+/// node stops.
 const LEAVE_FANOUT: usize = 8;
 
-/// Half of the periods for which a change of this node's record is news, in the smallest mesh.
+/// A change to this node's record is included in every datagram for at least twice this many
+/// periods.
 const KNOWN_PERIODS: u32 = 10;
 
-/// Periods that a member has to answer its first ping while nobody has answered any: it may be far.
+/// The ping timeout, in periods, until the first round trip has been measured. It allows for a
+/// distant member.
 const FIRST_ANSWER_PERIODS: u32 = 2;
 
-/// Times in a period that news is told.
+/// The number of gossip rounds per period while updates are pending.
 const TELLS_PER_PERIOD: u32 = 5;
 
-/// How many others are told each time.
+/// The number of members that each gossip round sends to.
 const TOLD_AT_ONCE: usize = 3;
 
-/// Members that passed on an accusation of this node, and are told of its refutation, beside others at random.
+/// The maximum number of remembered senders of an accusation against this node. They receive its
+/// refutation, along with some random members.
 const INFORMANTS_MAX: usize = 8;
 
-/// Periods of this node, as long as they are, that a suspicion lasts at least.
+/// The minimum duration of a suspicion, in this node's health-adjusted periods.
 const SUSPECT_PERIODS: u32 = 3;
 
-/// Suspects that this node's own probes accused and that it goes on pinging, once a period each: a
-/// suspicion must not stand because one datagram was lost.
+/// The maximum number of members that this node keeps pinging once per period after accusing them,
+/// so that one lost datagram cannot sustain a suspicion.
 const ACCUSED_MAX: usize = 8;
 
-/// Members that are asked whether they hear this node, after each probe without a word of anybody.
+/// The number of members pinged to test this node's connectivity, after a probe during which no
+/// member replied.
 const PINGED_AT_ONCE: usize = 3;
 
 /// The failure detector of one node.
 ///
-/// [`Input::Start`] comes once, before any other input but [`Input::Load`].
+/// [`Input::Start`] must be sent once, before any other input except [`Input::Load`].
 #[derive(Debug)]
 pub struct Detector {
     config: SwimConfig,
     composer: Composer,
     rng: fastrand::Rng,
-    /// Everybody else, as members last said.
+    /// The other members, as last reported by the member table.
     peers: Others,
     round: Round,
     probes: Probes,
     round_trips: RoundTrips,
     relays: Relays,
     suspicions: Suspicions,
-    /// Those that this node's own probes found silent, while the suspicion stands.
+    /// The current suspects that failed this node's own probes.
     accused: BTreeSet<NodeId>,
-    /// Who passed on an accusation of this node that it has not refuted yet.
+    /// The members that relayed an accusation which this node has not refuted yet.
     informants: BTreeMap<NodeId, SocketAddr>,
     health: Health,
     isolation: Isolation,
     silence: Silence,
     parts: Parts,
     period_at: Option<Instant>,
-    /// When news is told that no ping has taken along yet.
+    /// The time of the next gossip round for pending updates.
     news_at: Option<Instant>,
     stranger_replies: u32,
     seq: u32,
@@ -111,7 +116,7 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// A detector for `me`, with its randomness from `seed`. It does nothing before
+    /// Creates a detector for `me`, with `seed` as its random seed. It is idle until
     /// [`Input::Start`].
     pub fn new(config: SwimConfig, me: Member, seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -142,54 +147,54 @@ impl Detector {
         }
     }
 
-    /// Keeps records in common with others. Before the first input.
+    /// Shares interned member records with other tables. Call this before the first input.
     pub fn share_records(&mut self, records: Records) {
         self.peers.records = records;
     }
 
-    /// Leaves out parts of Lifeguard, to see what they are worth. Before the first input.
+    /// Disables parts of Lifeguard, to measure their effect. Call this before the first input.
     #[cfg(feature = "sim")]
     pub fn keep_only(&mut self, parts: Parts) {
         self.parts = parts;
         self.composer.has_buddy = parts.buddy;
     }
 
-    /// The last probe that began, while it is in flight: its number, and whom it is of.
+    /// Returns the sequence number and target of the latest probe, if it is still in flight.
     pub fn probing(&self) -> Option<(u32, &NodeId)> {
         self.probes.latest()
     }
 
-    /// The smoothed round trip to a member that has answered.
+    /// Returns the smoothed round-trip time to a member, if it has answered.
     pub fn round_trip(&self, id: &NodeId) -> Option<Duration> {
         self.round_trips.of(id)
     }
 
-    /// What was counted.
+    /// Returns the detector's counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// How well this node does, by its own judgement.
+    /// Returns this node's assessment of its own health.
     pub fn health(&self) -> LocalHealth {
         LocalHealth::new(self.health.score(), self.isolation.is_isolated())
     }
 
-    /// The round trips to the members that have answered.
+    /// Returns the round-trip times to the members that have answered.
     pub fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
     }
 
-    /// Members that are suspected here.
+    /// Returns the number of suspected members.
     pub fn suspects(&self) -> usize {
         self.suspicions.len()
     }
 
-    /// Updates still to be spread.
+    /// Returns the number of updates waiting to be gossiped.
     pub fn queued_updates(&self) -> usize {
         self.composer.queue.len()
     }
 
-    /// Indirect probes in flight for others.
+    /// Returns the number of indirect probes in flight on behalf of other members.
     pub fn open_relays(&self) -> usize {
         self.relays.len()
     }
@@ -248,7 +253,7 @@ impl Detector {
 
     fn handle_stream_pinged(&mut self, now: Instant, id: u64, by: Option<Sender>) {
         self.notice_lateness(now);
-        // A stream that is led back to this node shows nothing of others.
+        // A connection that loops back to this node proves nothing about its peers.
         let Some(by) = by.filter(|by| by.node != self.me().id) else {
             self.probes.stream_failed(now, id);
             return;
@@ -272,7 +277,7 @@ impl Detector {
     fn adopt_own(&mut self, now: Instant, member: Member) {
         let is_next = member.generation_at() == self.me().generation_at()
             && member.incarnation > self.me().incarnation;
-        // Nobody has accused a node that says something else of itself.
+        // If the tags changed, the new incarnation is not the result of an accusation.
         let is_accused = is_next && member.tags == self.me().tags;
         let leaves = member.state == MemberState::Left && self.me().state != MemberState::Left;
         self.composer.set_me(member, self.known_at(now));
@@ -310,7 +315,8 @@ impl Detector {
             self.accused.remove(&id);
         }
         let is_accused = matches!(member.state, MemberState::Suspect | MemberState::Dead);
-        // Who is suspected has to hear of it, however many there are; but not of who hears nobody.
+        // Gossip suspicions even in bulk, because each suspect must learn of its own. An isolated
+        // node, however, gossips no accusations.
         let is_for_all = is_to_spread || member.state == MemberState::Suspect;
         if is_for_all && !(is_accused && self.isolation.is_isolated()) {
             self.composer.queue.push(member);
@@ -320,7 +326,8 @@ impl Detector {
         }
     }
 
-    /// When all know of a change of this node's record: who suspects it hears of its refutation before that ends.
+    /// Returns the time by which all members should know of a change to this node's record. It is
+    /// late enough for a refutation to reach every accuser before the suspicion times out.
     fn known_at(&self, now: Instant) -> Instant {
         now + 2 * self.suspicion_timing().min.max(KNOWN_PERIODS * self.config.protocol_period)
     }
@@ -342,14 +349,14 @@ impl Detector {
         &self.composer.me
     }
 
-    /// Present members, this node included.
+    /// Returns the number of present members, including this node.
     fn members(&self) -> usize {
         self.peers.present() + 1
     }
 
     // Received datagrams.
 
-    /// Passes on to members what they do not know yet.
+    /// Forwards new records and load reports to the member table.
     fn hear(
         &mut self,
         now: Instant,
@@ -358,8 +365,9 @@ impl Detector {
         mut loads: Vec<LoadReport>,
     ) {
         self.note_known(now, &updates);
-        // Who is dead here was cut off or stood still, and accuses whom it did not hear. It is told of its death
-        // in the answer, and heard again once it has refuted that.
+        // Ignore accusations from a sender that is considered dead: it was partitioned or stalled,
+        // and accuses the members that it could not reach. The reply notifies it of its death, and
+        // it is trusted again after it refutes that.
         let believes = !self.parts.own_verdicts;
         let is_dead = self.peers.get(&from.node).is_some_and(|known| {
             known.state == MemberState::Dead && known.generation >= from.generation && !believes
@@ -444,8 +452,8 @@ impl Detector {
         }
     }
 
-    /// Pings `target` for a member that got no answer. Only members may ask: a stranger could make
-    /// this node send datagrams to anyone.
+    /// Pings `target` on behalf of a member whose direct ping failed. Only members may request
+    /// this, because an unknown peer could otherwise make this node send datagrams to any address.
     fn begin_relay(
         &mut self,
         now: Instant,
@@ -473,15 +481,16 @@ impl Detector {
 
     // Timers and probes.
 
-    /// When something is due of which the lateness counts.
+    /// Returns the next deadline among the timers that are checked for lateness.
     fn next_duty(&self) -> Option<Instant> {
         let (relays, suspicions) = (self.relays.next_at(), self.suspicions.next_deadline());
         [self.period_at, self.probes.next_at(), relays, suspicions].into_iter().flatten().min()
     }
 
-    /// A node that was stalled has heard nobody: the probes in flight prove nothing, and no
-    /// suspicion may end for the time in which its refutation could not be heard, and a period more
-    /// to hear what waits in the socket.
+    /// Detects and compensates for a stall of this node.
+    ///
+    /// A stalled node receives nothing, so its probes in flight are discarded. Suspicions are
+    /// extended by the stall, plus one period to read any refutations waiting in the socket.
     fn notice_lateness(&mut self, now: Instant) {
         let Some(due) = self.next_duty().filter(|_| self.parts.local_health) else { return };
         let lateness = now.saturating_since(due);
@@ -493,8 +502,8 @@ impl Detector {
         self.probes.clear();
         self.relays.clear();
         self.isolation.void();
-        // Lateness that is shorter than a period loses nothing that was sent: a node that always is late would else
-        // never come to an end.
+        // A stall shorter than a period loses no datagrams, so add no extra period. Otherwise
+        // suspicions would never time out on a node that is always late.
         let period = self.config.protocol_period;
         self.suspicions.postpone(if lateness < period { lateness } else { lateness + period });
         if let Some(at) = self.period_at {
@@ -527,8 +536,10 @@ impl Detector {
         }
     }
 
-    /// A period as long as this node's health asks for. Who hears nobody is to know soon whether it is cut off, and when
-    /// it is so no longer: it does not ask less often.
+    /// Returns the protocol period, stretched according to local health.
+    ///
+    /// It is not stretched while this node may be isolated, so that both isolation and reconnection
+    /// are detected quickly.
     fn own_period(&self) -> Duration {
         let period = self.config.protocol_period;
         if self.isolation.is_doubtful() { period } else { self.health.stretched(period) }
@@ -589,7 +600,8 @@ impl Detector {
         }
     }
 
-    /// Whether a probe that failed says something of its target, and not of this node alone.
+    /// Returns whether a failed probe is evidence against its target, and not just a sign that this
+    /// node is isolated.
     fn testifies(&mut self, now: Instant, probe: &Probe) -> bool {
         if !self.isolation.is_silent_since(probe.began) || !self.parts.own_verdicts {
             return true;
@@ -597,21 +609,22 @@ impl Detector {
         if self.isolation.unanswered(now) {
             self.effects.push_back(Effect::Isolated(true));
         }
-        // They may be dead, and others live.
+        // Ping more members, because the ones tried so far may really be dead.
         for (id, addr) in self.peers.choose(&mut self.rng, PINGED_AT_ONCE, Some(&probe.target)) {
             let seq = self.next_seq();
             let body = Body::Ping { seq, to: id.clone() };
             self.transmit(now, addr, &id, None, body, Piggyback::All);
         }
-        // Where there is nobody else to ask, its silence is all that there is to go by.
+        // Without indirect probers, the target's silence is the only available evidence.
         self.isolation.is_isolated() || probe.helpers == 0
     }
 
-    /// Somebody has answered: it heard this node, and is heard.
+    /// Records that a peer has replied, which proves connectivity in both directions.
     fn note_contact(&mut self, now: Instant) {
         let Some(since) = self.isolation.answered(now) else { return };
         self.effects.push_back(Effect::Isolated(false));
-        // What this node believes of them it has told nobody yet, them neither.
+        // Suspicions were not gossiped during the isolation, so the suspects had no chance to
+        // refute them.
         self.suspicions.postpone(now.saturating_since(since));
         for suspect in self.peers.suspects().cloned().collect::<Vec<_>>() {
             self.composer.queue.push(suspect);
@@ -619,8 +632,8 @@ impl Detector {
         self.want_to_tell(now);
     }
 
-    /// How long suspicions stand now. While this node does not trust itself, and asks less often, a suspect is asked
-    /// some times all the same.
+    /// Returns the current suspicion timeouts. They allow several pings to a suspect, even if poor
+    /// local health has slowed probing.
     fn suspicion_timing(&self) -> Timing {
         let (period, members) = (self.config.protocol_period, self.members());
         let min = suspicion::timeout(self.config.suspicion_multiplier, members, period);
@@ -658,7 +671,7 @@ impl Detector {
     // death within two periods. Each update is sent sooner but no more often, and a mesh without
     // updates sends no extra traffic.
 
-    /// There is news. It is told while this node takes part.
+    /// Schedules a gossip round, unless this node has not started or has left.
     fn want_to_tell(&mut self, now: Instant) {
         if self.period_at.is_some() && self.me().state != MemberState::Left {
             let pause = self.config.protocol_period / TELLS_PER_PERIOD;
@@ -666,9 +679,9 @@ impl Detector {
         }
     }
 
-    /// Tells news, if it is time to, and there still is some.
+    /// Sends a gossip round, if one is due and updates are pending.
     fn tell_news(&mut self, now: Instant) {
-        // Of two neither has to be told of the other.
+        // In a mesh of two, there is no third member to gossip about.
         let has_readers = !self.composer.queue.is_empty() && self.members() > 2;
         if self.news_at.take_if(|at| *at <= now).is_none() || !has_readers {
             return;
@@ -681,8 +694,8 @@ impl Detector {
         self.want_to_tell(now);
     }
 
-    /// Tells those who passed an accusation on, if any did, and some others what this node says of itself now, without
-    /// waiting for a ping: a suspicion may run.
+    /// Sends this node's current record to the members that relayed an accusation, and to some
+    /// random members. This happens immediately, because a suspicion timer may be running.
     fn announce_own_record(&mut self, now: Instant) {
         let mut told = std::mem::take(&mut self.informants);
         for (id, addr) in self.peers.choose(&mut self.rng, self.config.indirect_ping_count, None) {
@@ -714,8 +727,8 @@ impl Detector {
         }
     }
 
-    /// What somebody else says needs not be told to them: it counts as if it had been. And who has an older record of
-    /// this node gets the newest.
+    /// Counts each already known update in `updates` as sent once, because its sender has it too.
+    /// If the sender has an outdated record of this node, starts sending the current record again.
     fn note_known(&mut self, now: Instant, updates: &[Member]) {
         let me = self.me();
         if updates.iter().any(|it| it.id == me.id && it.precedence() < me.precedence()) {
@@ -734,7 +747,7 @@ impl Detector {
 
     // Sending datagrams.
 
-    /// How often an update is sent.
+    /// Returns how many times each update is sent.
     fn send_limit(&self) -> u32 {
         send_limit(self.config.retransmit_multiplier, self.members())
     }

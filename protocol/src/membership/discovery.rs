@@ -1,4 +1,4 @@
-//! Chooses which of the nodes that the store lists, and that gossip has never met, to dial.
+//! Chooses nodes to dial among those that the store lists but gossip has not discovered.
 //!
 //! One state exchange merges two meshes, so a few dials for each listing are enough.
 
@@ -11,7 +11,8 @@ use crate::limits::{DISCOVERY_DIALS_MAX, LEASES_MAX};
 use crate::membership::SwimConfig;
 use crate::time::Instant;
 
-/// The strangers of the latest listing, each with the time of its next dial and the dials so far.
+/// The unknown peers in the latest listing, each with the time of its next dial and its number of
+/// dials.
 #[derive(Debug, Default)]
 pub(crate) struct Discovery(BTreeMap<Owner, (Instant, u32)>);
 

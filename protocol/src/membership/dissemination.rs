@@ -13,15 +13,17 @@ use crate::member::Member;
 use crate::wire::codec;
 use crate::wire::datagram::Writer;
 
-/// Records that do not fit after which a datagram counts as full.
+/// A datagram counts as full after this many records have failed to fit.
 const MISFITS_MAX: usize = 4;
 
-/// How often one update is sent in a mesh of `members`: `multiplier x log2(members + 1)`.
+/// Returns how many times an update is sent in a mesh of `members`:
+/// `multiplier x log2(members + 1)`.
 pub fn send_limit(multiplier: u32, members: usize) -> u32 {
     (f64::from(multiplier) * (members as f64 + 1.0).log2()).ceil() as u32
 }
 
-/// The updates still to be sent, one a member: a newer record takes the place of an older.
+/// The updates waiting to be gossiped. Each member has at most one, because a newer record replaces
+/// an older one.
 #[derive(Debug, Default)]
 pub struct Queue {
     items: BTreeMap<NodeId, Item>,
@@ -35,7 +37,7 @@ struct Item {
     rank: Rank,
 }
 
-/// The order in which updates go out.
+/// The sort key that determines the order in which updates are sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     class: Class,
@@ -51,7 +53,7 @@ enum Class {
 }
 
 impl Queue {
-    /// Takes in news, in place of older news of the same member.
+    /// Queues an update, replacing any older update about the same member.
     pub fn push(&mut self, member: Member) {
         self.forget(&member.id);
         self.stamp += 1;
@@ -62,14 +64,14 @@ impl Queue {
         self.items.insert(id, Item { member, rank });
     }
 
-    /// Drops what is queued about `id`.
+    /// Removes the queued update about `id`.
     pub fn forget(&mut self, id: &NodeId) {
         if let Some(old) = self.items.remove(id) {
             self.order.remove(&old.rank);
         }
     }
 
-    /// Somebody has said the same: it knows already, as if it had been told.
+    /// Counts the update about `id` as sent once, because a peer has shown that it already has it.
     pub fn heard(&mut self, id: &NodeId, limit: u32) {
         if let Some(item) = self.items.get(id) {
             let rank = item.rank.clone();
@@ -77,7 +79,7 @@ impl Queue {
         }
     }
 
-    /// An update was sent once more; after `limit` times it is dropped.
+    /// Counts one more send of an update, and drops the update after `limit` sends.
     fn count(&mut self, rank: Rank, limit: u32) {
         self.order.remove(&rank);
         let rank = Rank { sends: rank.sends + 1, ..rank };
@@ -89,23 +91,24 @@ impl Queue {
         }
     }
 
-    /// How many updates are queued.
+    /// Returns the number of queued updates.
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether nothing is queued.
+    /// Returns whether no update is queued.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Fills `writer`, leaving out news of the receiver itself. Each update that goes in counts as
-    /// sent once; after `limit` times it is dropped.
+    /// Fills `writer` with updates, skipping any about `receiver`. Each written update counts as
+    /// sent once, and is dropped after `limit` sends.
     pub fn fill(&mut self, writer: &mut Writer, receiver: Option<&NodeId>, limit: u32) {
         let left = writer.left();
         let living = self.order.iter().find(|rank| rank.class == Class::Present);
         let living = living.map_or(0, |rank| told_len(&self.items[&rank.id].member));
-        // A refutation has its room however many have died, if it is not most of all that there is.
+        // Reserve space for a refutation however many members have died, unless it would need more
+        // than two thirds of the space.
         let reserved = if living > 2 * left / 3 { left / 3 } else { living.max(left / 3) };
         let mut sent = Vec::new();
         self.pick(writer, receiver, Class::Gone, reserved, &mut sent);
@@ -116,7 +119,7 @@ impl Queue {
         }
     }
 
-    /// Writes what fits of one class without touching the last `reserved` bytes.
+    /// Writes as many updates of one class as fit, leaving `reserved` bytes free.
     fn pick(
         &self,
         writer: &mut Writer,
@@ -144,7 +147,7 @@ impl Queue {
     }
 }
 
-/// The bytes of a record in a datagram.
+/// Returns the encoded size of a record in a datagram.
 fn told_len(member: &Member) -> usize {
     codec::encoded_len(&*member.as_told())
 }
@@ -241,7 +244,7 @@ mod tests {
         assert!(bytes + PLAIN_MEMBER_BYTES_MAX > DATAGRAM_BODY_BYTES_MAX, "and is full");
     }
 
-    /// A record of any size: a name and a tag of some length.
+    /// Generates records of varying size, by varying the lengths of the name and a tag.
     fn any_member() -> impl Strategy<Value = Member> {
         use MemberState::{Alive, Dead, Left, Suspect};
         let state = prop::sample::select(vec![Alive, Suspect, Dead, Left]);
@@ -252,8 +255,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever waits, of whatever size: a datagram stays in its budget, deaths come first, and the living have
-        /// their share beside the load, which is written before.
+        /// For any queued updates, the datagram stays within its size limit, deaths come first, and
+        /// present members get their share. The load report, which is written earlier, is kept.
         #[test]
         fn each_class_has_its_share_of_every_datagram(
             members in prop::collection::vec(any_member(), 0..40)
@@ -277,7 +280,8 @@ mod tests {
             };
             let first_is_gone = told.updates.first().is_some_and(|first| !first.is_present());
             prop_assert_eq!(first_is_gone, !of(&queued, false).is_empty());
-            // Two thirds of the room are theirs at most, and no record here is longer than that.
+            // Present members get at most two thirds of the space, and every generated record fits
+            // into that.
             prop_assert!(PLAIN_MEMBER_BYTES_MAX + 506 < 2 * room / 3);
             prop_assert_eq!(of(&queued, true).is_empty(), of(&told.updates, true).is_empty());
             prop_assert_eq!(told.loads.len(), 1);

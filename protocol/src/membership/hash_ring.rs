@@ -27,8 +27,8 @@ use crate::membership::{Change, MembershipEvent};
 /// The default number of points per member on the hash ring.
 pub const VIRTUAL_NODES: u32 = 150;
 
-/// A member's place in the list of members, which is sorted by id: where points of two members
-/// coincide, the order of their numbers is the order of their ids.
+/// An index into the list of members. The list is sorted by id, so ordering colliding points by
+/// index also orders them by id.
 type MemberIndex = u16;
 
 const _: () = assert!(MEMBERS_MAX <= MemberIndex::MAX as usize);
@@ -60,15 +60,15 @@ pub struct HashRing {
     points: Points,
 }
 
-/// Points by hash, then by member.
+/// The ring's points, sorted by hash and then by member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Points {
     hashes: Vec<u64>,
     owners: Vec<MemberIndex>,
-    /// For each value of a hash's high bits, how many points have a smaller one: a search starts
-    /// there, and as there are at least as many values as points, it is about done.
+    /// For each value of a hash's high bits, the number of points with a smaller value. A lookup
+    /// starts there and is short, because there are at least as many values as points.
     first: Vec<u32>,
-    /// Right shift of a hash that leaves those high bits.
+    /// The right shift that turns a hash into an index into `first`.
     shift: u32,
 }
 
@@ -168,7 +168,7 @@ impl HashRing {
     pub fn owner_among(&self, key: &str, may: impl Fn(&NodeId) -> bool) -> Option<&NodeId> {
         let start = self.points.at_or_after(xxh3_64(key.as_bytes()));
         let (before, after) = self.points.owners.split_at(start);
-        // Mostly the first one may.
+        // The first owner usually qualifies, so `refused` is allocated lazily.
         let (mut refused, mut left) = (Vec::new(), self.members.len());
         for owner in after.iter().chain(before).map(|owner| usize::from(*owner)) {
             if refused.get(owner).copied().unwrap_or_default() {
@@ -268,7 +268,8 @@ impl Points {
         Self { hashes, owners, first, shift }
     }
 
-    /// The place of the first point at or after `hash`; the number of points if none is.
+    /// Returns the position of the first point at or after `hash`, or the number of points if there
+    /// is none.
     #[inline]
     fn at_or_after(&self, hash: u64) -> usize {
         let mut at = self.first[(hash >> self.shift) as usize] as usize;
@@ -278,7 +279,7 @@ impl Points {
         at
     }
 
-    /// Where a point (`hash`, `owner`) is or belongs.
+    /// Returns the position at which the point (`hash`, `owner`) is or would be inserted.
     fn place_of(&self, hash: u64, owner: MemberIndex) -> usize {
         let mut at = self.at_or_after(hash);
         while self.hashes.get(at) == Some(&hash) && self.owners[at] < owner {
@@ -287,7 +288,7 @@ impl Points {
         at
     }
 
-    /// These points and those, `own`, of a member that becomes number `owner`.
+    /// Returns a copy that adds the points `own` of a new member with the index `owner`.
     fn with(&self, own: &[u64], owner: MemberIndex) -> Self {
         let total = self.hashes.len() + own.len();
         let mut hashes = Vec::with_capacity(total);
@@ -307,7 +308,7 @@ impl Points {
         self.indexed(hashes, owners, own, |before, own_before| before + own_before)
     }
 
-    /// These points without those, `own`, of member number `owner`.
+    /// Returns a copy without the points `own` of the member with the index `owner`.
     fn without(&self, own: &[u64], owner: MemberIndex) -> Self {
         let total = self.hashes.len() - own.len();
         let mut hashes = Vec::with_capacity(total);
@@ -315,7 +316,7 @@ impl Points {
         let renumber = |&o: &MemberIndex| o - MemberIndex::from(o > owner);
         let mut copied = 0;
         for &hash in own {
-            // Of points of this member that coincide, each goes once.
+            // If the member's own points collide, remove each of them once.
             let end = self.place_of(hash, owner).max(copied);
             hashes.extend_from_slice(&self.hashes[copied..end]);
             owners.extend(self.owners[copied..end].iter().map(renumber));
@@ -326,9 +327,11 @@ impl Points {
         self.indexed(hashes, owners, own, |before, own_before| before - own_before)
     }
 
-    /// The points that these become when `own` come or go, with this index corrected by `correct`
-    /// (the points before, those of `own` before), or a new one where their number asks for another
-    /// size.
+    /// Builds the index for `hashes`, which differ from the current points by adding or removing
+    /// `own`.
+    ///
+    /// Each index entry is adjusted by `correct`, which receives the old entry and the number of
+    /// `own` points before it. If the index must change size, it is rebuilt instead.
     fn indexed(
         &self,
         hashes: Vec<u64>,
@@ -349,12 +352,12 @@ impl Points {
     }
 }
 
-/// Right shift of a hash that leaves the bits that this number of points is indexed by.
+/// Returns the right shift that extracts a hash's index bits, for a ring with this many points.
 fn index_shift(points: usize) -> u32 {
     u64::BITS - points.next_power_of_two().ilog2().max(1)
 }
 
-/// For each value of the high bits, how many of the sorted `hashes` have a smaller one.
+/// Counts, for each value of the high bits, the sorted `hashes` that have a smaller value.
 fn index(hashes: &[u64], shift: u32) -> Vec<u32> {
     let values = 1 << (u64::BITS - shift);
     let mut first = Vec::with_capacity(values);
@@ -370,7 +373,7 @@ fn index(hashes: &[u64], shift: u32) -> Vec<u32> {
     first
 }
 
-/// The sorted hashes of a member's points.
+/// Returns the sorted hashes of a member's points.
 fn hashes_of(id: &NodeId, virtual_nodes: u32) -> Vec<u64> {
     let mut name = Vec::with_capacity(id.as_str().len() + 11);
     let mut hashes: Vec<u64> = (0..virtual_nodes)
@@ -420,7 +423,8 @@ mod tests {
         shares
     }
 
-    /// The same by the letter of the rule: a sorted map from points to ids, walked clockwise.
+    /// Looks up an owner with a reference implementation, which walks a sorted set of points
+    /// clockwise.
     fn owner_by_the_rule(ids: &[NodeId], virtual_nodes: u32, hash: u64) -> Option<NodeId> {
         let points: BTreeSet<(u64, &NodeId)> = ids
             .iter()
@@ -532,7 +536,7 @@ mod tests {
         assert_eq!(HashRing::new(u32::MAX).virtual_nodes(), VIRTUAL_NODES_MAX);
     }
 
-    /// A hash of 64 bits does not collide in a test, so the points are made by hand.
+    /// The points are built by hand, because real 64-bit hashes would not collide in a test.
     #[test]
     fn coinciding_points_belong_to_the_smaller_id() {
         let points = |points: &[(u64, MemberIndex)]| {
@@ -592,8 +596,8 @@ mod tests {
             }
         }
 
-        /// With 150 points a share's standard deviation is about 1/sqrt(150) = 8 % of the mean; a
-        /// half is six of these.
+        /// With 150 points, a share's standard deviation is about 1/sqrt(150) = 8 % of the mean.
+        /// The tolerance of 50 % is six standard deviations.
         #[test]
         fn every_set_of_nodes_shares_the_keys_evenly(ids in node_ids(2..12)) {
             let keys = keys(2_000);

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The worst score; a period is stretched to at most this plus one. Lifeguard's `S`.
+/// The worst score (Lifeguard's `S`). The period is multiplied by the score plus one.
 const SCORE_MAX: u32 = 8;
 
-/// A timer that fires later than this part of a period was held up by this node itself.
+/// A timer that is late by more than the period divided by this indicates a local stall.
 const LATE_PART: u32 = 4;
 
-/// Whether a timer that fired so late voids the round.
+/// Returns whether a timer was late enough to invalidate the round.
 pub fn is_late(lateness: Duration, period: Duration) -> bool {
     lateness > period / LATE_PART
 }
@@ -44,30 +44,30 @@ impl LocalHealth {
     }
 }
 
-/// The score: 0 is well.
+/// The local health score, where 0 is healthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     score: u32,
 }
 
 impl Health {
-    /// A probed member answered in time.
+    /// Records that a probed member answered in time.
     pub fn probe_answered(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// A probe failed, and this many helpers that should have reported failure were silent as well.
-    /// With no helper to request, nobody can say whose fault it was.
+    /// Records a failed probe for which `silent` indirect probers did not even send a nack. Without
+    /// indirect probers the fault cannot be attributed, so the score is unchanged.
     pub fn probe_failed(&mut self, silent: usize) {
         self.worsen(u32::try_from(silent).unwrap_or(SCORE_MAX));
     }
 
-    /// Someone called this node suspect or dead.
+    /// Records that a peer reported this node as suspect or dead.
     pub fn accused(&mut self) {
         self.worsen(1);
     }
 
-    /// This node's own timer fired late.
+    /// Records that one of this node's timers fired late.
     pub fn late(&mut self) {
         self.worsen(1);
     }
@@ -76,12 +76,12 @@ impl Health {
         self.score = self.score.saturating_add(by).min(SCORE_MAX);
     }
 
-    /// The score.
+    /// Returns the score.
     pub fn score(&self) -> u32 {
         self.score
     }
 
-    /// A period as long as this node's health asks for.
+    /// Returns `period` multiplied by the score plus one.
     pub fn stretched(&self, period: Duration) -> Duration {
         period * (self.score + 1)
     }

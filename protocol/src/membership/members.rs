@@ -43,21 +43,21 @@ mod tests;
 
 pub use effect::{Counters, DialError, Effect, Input, Target};
 
-/// A dial that brought no answer by then never will: connecting and answering, with room for a
-/// slow caller.
+/// The timeout of a dial. It covers connecting and the response, with a margin for a slow driver.
 const DIAL_EXPIRY: Duration = Duration::from_secs(10);
 
-/// Most dials at one time: one a seed, one for want of seeds, those for admissions, and those of
-/// state exchange.
+/// The maximum number of concurrent dials: one per seed, one for a join without seeds, and those
+/// for admissions and state exchanges.
 pub const DIALS_MAX: usize = SEEDS_MAX + 1 + ADMISSIONS_MAX + SYNC_DIALS_MAX;
 
-/// The membership of one node. [`Input::Start`] comes once, before any other input.
+/// The state machine for one node's member table. [`Input::Start`] must be sent once, before any
+/// other input.
 #[derive(Debug)]
 pub struct Members {
     config: SwimConfig,
     me: NodeId,
     phase: Phase,
-    /// The generation that it was told to take as a member, and has not taken.
+    /// The generation that this node requested after becoming a member, and has not received yet.
     asked: Option<Generation>,
     table: Table,
     parts: Parts,
@@ -66,7 +66,7 @@ pub struct Members {
     seeds: Seeds,
     discovery: Option<Discovery>,
     syncs: Syncs,
-    /// Who admitted this node, until it is asked who came since.
+    /// The member that admitted this node, kept until the first state exchange.
     admitted_by: Option<NodeId>,
     redials: Redials,
     dials: BTreeMap<u64, Dial>,
@@ -76,17 +76,17 @@ pub struct Members {
     effects: VecDeque<Effect>,
 }
 
-/// How far this node has come.
+/// The phase of this node's own membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nobody has admitted it yet. What it hears of its own name may still be of an earlier process.
-    /// `asked` is the generation that it was told to take and has not taken.
+    /// The node has not been admitted yet, so records with its name may describe an earlier
+    /// process. `asked` is the generation that it has requested and not received yet.
     Joining { asked: Option<Generation> },
-    /// A member among others.
+    /// The node is a member of the mesh.
     Member,
-    /// It has announced its leave.
+    /// The node has announced its departure.
     Left,
-    /// It must stop.
+    /// The node must stop.
     Stopped,
 }
 
@@ -98,22 +98,22 @@ struct Dial {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Purpose {
-    /// A seed, by its index; whether it was asked to admit this node.
+    /// A dial to the seed at `index`. `join` is set if it requests admission.
     Seed { index: usize, join: bool },
-    /// A member that was asked to admit this node, for want of a seed.
+    /// A request for admission, sent to a member because there are no seeds.
     Join,
-    /// A random member, or a node that only the store lists.
+    /// A state exchange with a random member, or with a node that only the store lists.
     Sync,
-    /// One whose table lacked something.
+    /// A push of the records that a peer's table lacks.
     Tell,
-    /// A dead one.
+    /// An attempt to reconnect to a dead member.
     Redial(NodeId),
-    /// The holder of a newcomer's name.
+    /// A ping to the member that currently holds a newcomer's name.
     Admission { request: u64, newcomer: Box<Member>, holder: Box<Member> },
 }
 
 impl Purpose {
-    /// Whether it asks for this node's admission.
+    /// Returns whether the dial requests this node's admission.
     fn joins(&self) -> bool {
         matches!(self, Self::Seed { join: true, .. } | Self::Join)
     }
@@ -122,15 +122,15 @@ impl Purpose {
 /// Where a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
-    /// The dissemination of something that just happened.
+    /// Gossip about a recent change.
     Datagram,
-    /// A full table: what it says of the dead may be an old story.
+    /// A full table, whose tombstones may be old.
     State,
 }
 
 impl Members {
-    /// The membership of `me`, which joins by `seeds` (host names or addresses, with a port). Its
-    /// randomness is from `seed`. It does nothing before [`Input::Start`].
+    /// Creates the state machine for `me`, which joins through `seeds` (host names or addresses,
+    /// with a port). `seed` is its random seed. It is idle until [`Input::Start`].
     pub fn new(config: SwimConfig, me: Member, seeds: Vec<String>, seed: u64) -> Self {
         let mut members = Self {
             me: me.id.clone(),
@@ -162,54 +162,55 @@ impl Members {
         Self { discovery: is_enabled.then(Discovery::default), ..self }
     }
 
-    /// Keeps records in common with others. Before the first input.
+    /// Shares interned member records with other tables. Call this before the first input.
     pub fn share_records(&mut self, records: Records) {
         self.table.records = records;
     }
 
-    /// Leaves out what keeps healthy members alive, to see what it is worth. Before the first input.
+    /// Disables safeguards against false failure detection, to measure their effect. Call this
+    /// before the first input.
     #[cfg(feature = "sim")]
     pub fn keep_only(&mut self, parts: Parts) {
         self.parts = parts;
     }
 
-    /// Every record, tombstones included, by id.
+    /// Returns all records in id order, including tombstones.
     pub fn table(&self) -> impl Iterator<Item = &Member> {
         self.table.iter()
     }
 
-    /// This node's own record.
+    /// Returns this node's own record.
     pub fn me(&self) -> &Member {
         self.table.get(&self.me).expect("the own record is put at construction and never evicted")
     }
 
-    /// The members present, as all events so far leave them: those among the effects that wait to
-    /// be polled, too.
+    /// Returns the present members after all events so far, including events that have not been
+    /// polled yet.
     pub fn snapshot(&self) -> MembershipSnapshot {
         self.table.snapshot()
     }
 
-    /// The number of the last event.
+    /// Returns the sequence number of the latest event.
     pub fn epoch(&self) -> u64 {
         self.table.epoch()
     }
 
-    /// Equal for two nodes that see the same members present, in the same incarnations.
+    /// Returns a digest that is equal on nodes with the same present members and incarnations.
     pub fn digest(&self) -> u64 {
         self.table.digest()
     }
 
-    /// The newest known loads of present members.
+    /// Returns the latest known loads of present members.
     pub fn loads(&self) -> &LoadTable {
         &self.loads
     }
 
-    /// Dials that have brought no answer yet; at most [`DIALS_MAX`].
+    /// Returns the number of dials in flight, which is at most [`DIALS_MAX`].
     pub fn open_dials(&self) -> usize {
         self.dials.len()
     }
 
-    /// What was counted.
+    /// Returns the cumulative counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
@@ -227,9 +228,10 @@ impl Members {
         self.dial_seeds(now);
     }
 
-    /// The store has already settled who holds each name, so a state exchange replaces the admission.
+    /// Dials nodes that only the store lists. The store has already decided which process holds
+    /// each name, so a state exchange replaces the admission.
     fn discover(&mut self, now: Instant, mut leases: Vec<(Owner, SocketAddr)>) {
-        // A seed that answers brings all members at once.
+        // Wait for any pending join, whose response will contain all members.
         if self.is_over() || self.dials.values().any(|dial| dial.purpose.joins()) {
             return;
         }
@@ -275,7 +277,7 @@ impl Members {
         }
         let mut member = Member { state: verdict.state, ..known.clone() };
         let is_news = match verdict.state {
-            // One that others suspect already is accused by one more.
+            // If the member is already suspected, this node becomes one more accuser.
             MemberState::Suspect => known.is_present() && member.accusers.add(&self.me),
             state => known.state < state,
         };
@@ -345,7 +347,7 @@ impl Members {
         }
         let me = Member { generation, incarnation: Incarnation(0), ..self.me().clone() };
         (self.phase, self.asked) = (Phase::Joining { asked: None }, None);
-        // What is asked under the old generation proves nothing for the new one.
+        // Responses to joins under the old generation do not apply to the new one.
         self.dials.retain(|_, d| !matches!(d.purpose, Purpose::Seed { .. } | Purpose::Join));
         self.put(now, me);
         self.flush();
@@ -368,7 +370,7 @@ impl Members {
         self.effects.push_back(Effect::Event(self.table.set_isolated(is_isolated, &me)));
     }
 
-    /// Others believe it by this node's next incarnation.
+    /// Sets this node's tags, and increments its incarnation so that peers accept the change.
     fn set_tags(&mut self, now: Instant, tags: Tags) {
         if self.is_over() || tags == self.me().tags {
             return;
@@ -379,13 +381,13 @@ impl Members {
         self.put(now, Member { incarnation, tags, ..me.clone() });
         self.flush();
         if is_last {
-            // Nobody would believe the next one.
+            // Peers would reject a higher incarnation, so request a new generation.
             self.outranked(generation);
         }
     }
 
-    /// What others say of this node. An accusation is refuted by a higher incarnation; of a newer process
-    /// the store is asked.
+    /// Handles a peer's record of this node. Refutes an accusation with a higher incarnation. If
+    /// the record has a newer generation, requests a still higher one from the store.
     fn hear_of_myself(&mut self, now: Instant, said: &Member) {
         let me = self.me();
         if said.generation > me.generation {
@@ -393,7 +395,7 @@ impl Members {
         } else if said.generation_at() == me.generation_at() && said.precedence() > me.precedence()
         {
             if said.incarnation.0 == GENERATION_HEARD_MAX {
-                // Nobody would believe the next one.
+                // Peers would reject a higher incarnation, so request a new generation.
                 return self.outranked(me.generation);
             }
             let me = Member { incarnation: said.incarnation.next(), ..me.clone() };
@@ -402,11 +404,12 @@ impl Members {
         }
     }
 
-    /// The mesh knows a process of this name that is newer. It may be this node's own past, of a store
-    /// that was lost, or somebody else's present: the store that grants generations says which, when it
-    /// is asked for one above.
+    /// Requests a generation above `by`, because the mesh knows a newer process with this name.
+    ///
+    /// That may be an earlier run of this node under a store that was lost, or another live
+    /// process. The store's response to the request decides which.
     fn outranked(&mut self, by: Generation) {
-        // Above half of what others believe there is room for the generations that follow.
+        // The upper half of the accepted range is headroom for future generations.
         if by.0 > GENERATION_HEARD_MAX / 2 {
             return;
         }
@@ -434,7 +437,7 @@ impl Members {
 
     fn handle_join(&mut self, now: Instant, id: u64, newcomer: Member) {
         if newcomer.id == self.me {
-            // A generation is unique in one store: two stores may give the same.
+            // Compare the address too, because two different stores may grant the same generation.
             let me = self.me();
             let itself =
                 newcomer.generation_at() == me.generation_at() && newcomer.gossip == me.gossip;
@@ -455,7 +458,8 @@ impl Members {
         }
     }
 
-    /// A name that someone present has at another address: the process that answers there keeps it.
+    /// Pings the present member that holds the newcomer's name at another address. If it answers,
+    /// it keeps the name.
     fn ask_holder(&mut self, now: Instant, request: u64, newcomer: Member, holder: Member) {
         let pending =
             self.dials.values().filter(|d| matches!(d.purpose, Purpose::Admission { .. })).count();
@@ -469,8 +473,8 @@ impl Members {
         self.dial(now, purpose, to, Request::Ping, ADMISSION_WAIT);
     }
 
-    /// Admits a newcomer, from whatever address, unless the mesh knows a process of its name that is
-    /// not older: then it is told to come back above that.
+    /// Admits a newcomer from any address. If the mesh knows another process with its name and an
+    /// equal or higher generation, the newcomer must instead rejoin above that generation.
     fn admit(&mut self, now: Instant, id: u64, newcomer: Member) {
         let known = self.table.get(&newcomer.id);
         let same_process = |k: &&Member| {
@@ -507,7 +511,8 @@ impl Members {
             return;
         }
         let held = result.is_ok_and(|(by, response)| {
-            // The newcomer itself may answer at its old address, as the newer process that it is.
+            // The process that answers at the old address may be the newcomer itself, in its newer
+            // generation.
             let itself = by.generation == newcomer.generation && by.generation > holder.generation;
             response == Response::Pong
                 && by.node == holder.id
@@ -532,8 +537,10 @@ impl Members {
     // minutes. Suspicions are the exception, since the suspect must learn of them. Instead the node
     // soon starts another exchange with a different peer, and repeats this until few changes remain.
 
-    /// With whom to exchange state next: any other member. At first it is the one that admitted this node, which knows
-    /// of all who came at the same moment; but not in a large mesh, where it would be asked for too much at once.
+    /// Chooses the peer for the next state exchange, normally at random.
+    ///
+    /// The first exchange is with the member that admitted this node, which knows the other nodes
+    /// that joined concurrently. A large mesh skips this, to avoid overloading that member.
     fn sync_partner(&mut self) -> Option<Member> {
         let first = self.admitted_by.take().filter(|_| self.table.len() <= ADMITTER_MEMBERS_MAX);
         let first = first.and_then(|id| self.table.get(&id)).filter(|member| member.is_present());
@@ -603,7 +610,7 @@ impl Members {
         }
     }
 
-    /// Takes in records of another's table.
+    /// Merges records from a peer's table.
     fn merge_state(&mut self, now: Instant, members: Vec<Member>) {
         self.flush();
         for member in members {
@@ -728,7 +735,7 @@ impl Members {
 
     // Writing to the table.
 
-    /// Takes in a record by precedence.
+    /// Merges a record into the table, according to precedence.
     fn merge(&mut self, now: Instant, mut member: Member, source: Source) {
         let ip = member.gossip.ip();
         let is_forged = member.generation.0 > GENERATION_HEARD_MAX
@@ -742,12 +749,13 @@ impl Members {
             return;
         }
         if member.state == MemberState::Alive {
-            // With others' names in their place nobody could accuse it any more.
+            // Clear the accusers of an alive record, because a full list would block new
+            // accusations.
             member.accusers = Accusers::default();
         }
         match self.table.get(&member.id) {
-            // Old tombstones would go round among old members indefinitely; a young node needs them,
-            // lest it believe a straggler's record of someone long dead.
+            // Ignore unknown tombstones, which would otherwise circulate forever. A recently joined
+            // node keeps them, so that it rejects a stale record of a long-dead member.
             None if !member.is_present() && source == Source::State && !self.syncs.is_young() => {
                 return;
             }
@@ -762,7 +770,7 @@ impl Members {
         self.put(now, member);
     }
 
-    /// Writes a record down, tells subscribers, and keeps it for the detector.
+    /// Stores a record, notifies subscribers, and queues the change for the detector.
     fn put(&mut self, now: Instant, member: Member) {
         let is_false_alarm = member.state == MemberState::Alive
             && self.table.get(&member.id).is_some_and(|known| {

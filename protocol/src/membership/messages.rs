@@ -4,10 +4,10 @@ use crate::id::{Generation, Incarnation, NodeId};
 use crate::load::LoadReport;
 use crate::member::{Member, MemberState};
 
-/// Detector to members: what datagrams said of members and loads.
+/// The records and load reports of a datagram, sent from the detector to the member table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// Who sent them.
+    /// The datagram's sender.
     pub from: NodeId,
     /// Records, as received.
     pub updates: Vec<Member>,
@@ -15,11 +15,11 @@ pub struct Heard {
     pub loads: Vec<LoadReport>,
 }
 
-/// Detector to members: what a probe or a suspicion's end says of a member. It applies only to the
-/// exact record that was probed.
+/// The outcome of a failed probe or an expired suspicion, sent from the detector to the member
+/// table. It applies only to the exact record that was probed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// The receiver.
+    /// The member that was probed.
     pub id: NodeId,
     /// The generation that was probed.
     pub generation: Generation,
@@ -29,14 +29,15 @@ pub struct Verdict {
     pub state: MemberState,
 }
 
-/// Members to detector: records that changed. The detector takes its list of whom to probe from them.
+/// Changed records, sent from the member table to the detector, which derives its probe targets
+/// from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
-    /// The new records, own ones included.
+    /// The new records, which may include this node's own.
     pub members: Vec<Member>,
-    /// They came by the dozen, in an exchange of state, and go on in the same way: no datagram is to carry
-    /// them, but for suspicions. Others are to be spread.
+    /// Whether the records arrived in bulk through a state exchange. If so, further exchanges
+    /// spread them, and only suspicions are gossiped.
     pub by_exchange: bool,
-    /// Ids whose tombstones were dropped: nothing of them is kept.
+    /// The members whose tombstones were dropped. All state about them is removed.
     pub forgotten: Vec<NodeId>,
 }

@@ -1,27 +1,29 @@
 //! Switches for the individual mechanisms that prevent false failure detection, so that the
 //! simulator can measure the effect of each.
 
-/// What a node has of these. All of them, but where the simulator compares.
+/// The mechanisms that a node uses. All are enabled, except in the simulator's comparisons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts {
-    /// It judges itself: it asks less often, waits longer and voids rounds when it was slow. Lifeguard's local health
-    /// aware probe.
+    /// Lifeguard's local health aware probe: a slow node probes less often, waits longer, and
+    /// discards its late rounds.
     pub local_health: bool,
-    /// Suspicions are long, and shortened by confirmations. Lifeguard's local health aware suspicion.
+    /// Lifeguard's local health aware suspicion: the timeout starts long, and confirmations shorten
+    /// it.
     pub confirmations: bool,
-    /// A member that is suspected is told so in every datagram to it. Lifeguard's buddy system.
+    /// Lifeguard's buddy system: every datagram to a suspect carries the suspicion.
     pub buddy: bool,
-    /// Whom others call dead is only suspected, the dead accuse nobody, and who hears nobody takes itself to be cut off.
-    /// SWIM believes what it is told.
+    /// Distrust of second-hand reports, which plain SWIM accepts. A reported death causes only a
+    /// suspicion, accusations from dead members are ignored, and a node that gets no replies
+    /// considers itself isolated.
     pub own_verdicts: bool,
 }
 
 impl Parts {
-    /// SWIM as its paper has it.
+    /// SWIM as described in its paper.
     pub const SWIM: Self =
         Self { local_health: false, confirmations: false, buddy: false, own_verdicts: false };
 
-    /// With what Lifeguard adds to that.
+    /// SWIM with the Lifeguard extensions.
     pub const LIFEGUARD: Self =
         Self { local_health: true, confirmations: true, buddy: true, own_verdicts: false };
 }

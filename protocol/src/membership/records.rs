@@ -6,21 +6,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::id::NodeId;
 use crate::member::Member;
 
-/// The record of each member that was kept last.
+/// The most recently interned record of each member.
 type Newest = HashMap<NodeId, Arc<Member>>;
 
-/// Where tables keep their records. One by itself shares nothing; clones share what is equal, as the tables of a
-/// simulated mesh do: thousands of them are nearly the same.
+/// An interner for member records. The default value shares nothing. Clones of a shared interner
+/// deduplicate equal records, which saves memory across a simulation's thousands of nearly
+/// identical tables.
 #[derive(Clone, Debug, Default)]
 pub struct Records(Option<Arc<Mutex<Newest>>>);
 
 impl Records {
-    /// Records that the clones of this share.
+    /// Creates an interner that its clones share.
     pub fn shared() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// The record, as it is kept.
+    /// Returns the interned copy of `member`.
     pub(crate) fn keep(&self, member: Member) -> Arc<Member> {
         let Some(shared) = &self.0 else { return member.into() };
         let mut newest = shared.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,7 +9,7 @@ use crate::id::NodeId;
 use crate::links::Links;
 use crate::membership::MembershipEvent;
 
-/// The two reasons for which a node is on the ring.
+/// The nodes that belong on the ring: present members and unlinked nodes.
 #[derive(Debug, Default)]
 pub struct RingMembers {
     present: BTreeSet<NodeId>,

@@ -11,7 +11,7 @@ use crate::activity::Histogram;
 use crate::ewma::ewma;
 use crate::id::NodeId;
 
-/// The round trips to one member, or to many.
+/// An estimate of the round-trip time to one member, or to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoundTrip {
     smoothed: Duration,
@@ -19,29 +19,29 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    /// After a first measurement.
+    /// Creates an estimate from the first sample.
     pub fn new(took: Duration) -> Self {
         Self { smoothed: took, variation: took / 2 }
     }
 
-    /// Takes in one more.
+    /// Adds a sample.
     pub fn observe(&mut self, took: Duration) {
         self.variation = (self.variation * 3 + self.smoothed.abs_diff(took)) / 4;
         self.smoothed = ewma(self.smoothed, took);
     }
 
-    /// The smoothed round trip.
+    /// Returns the smoothed round-trip time.
     pub fn smoothed(&self) -> Duration {
         self.smoothed
     }
 
-    /// After how long an answer is no longer to be expected.
+    /// Returns how long to wait for a reply.
     pub fn timeout(&self) -> Duration {
         self.smoothed + 4 * self.variation
     }
 }
 
-/// The round trips to each member that has answered, and to all of them.
+/// Round-trip estimates for each member that has answered, and for all members combined.
 #[derive(Clone, Debug, Default)]
 pub struct RoundTrips {
     by_id: BTreeMap<NodeId, RoundTrip>,
@@ -64,28 +64,28 @@ impl RoundTrips {
         self.by_id.remove(id);
     }
 
-    /// After how long no answer of `id` is to be expected; of one that never was asked, as of the others. `None` while
-    /// nobody has answered.
+    /// Returns how long to wait for a reply from `id`. Uses the combined estimate if `id` has no
+    /// samples, and returns `None` if no member has any.
     pub(crate) fn timeout(&self, id: &NodeId) -> Option<Duration> {
         self.by_id.get(id).or(self.of_all.as_ref()).map(RoundTrip::timeout)
     }
 
-    /// The smoothed round trip to each that has answered.
+    /// Returns the smoothed round-trip time of each member that has answered.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, Duration)> {
         self.by_id.iter().map(|(id, known)| (id, known.smoothed()))
     }
 
-    /// Every round trip, as it was measured.
+    /// Returns the histogram of all samples.
     pub fn measured(&self) -> &Histogram {
         &self.measured
     }
 
-    /// The smoothed round trip to all.
+    /// Returns the smoothed round-trip time over all members.
     pub fn of_all(&self) -> Option<Duration> {
         self.of_all.as_ref().map(RoundTrip::smoothed)
     }
 
-    /// The smoothed round trip to `id`.
+    /// Returns the smoothed round-trip time to `id`.
     pub(crate) fn of(&self, id: &NodeId) -> Option<Duration> {
         self.by_id.get(id).map(RoundTrip::smoothed)
     }

@@ -8,27 +8,28 @@ use crate::limits::ACCUSERS_MAX;
 use crate::member::Member;
 use crate::time::{Instant, micros};
 
-/// How much longer than the shortest the longest suspicion is, where confirmations shrink it.
+/// The ratio between the timeouts of an unconfirmed and a fully confirmed suspicion.
 pub const MAX_FACTOR: u32 = 6;
 
-/// Independent confirmations after which a suspicion is as short as it gets: Lifeguard's K.
+/// The number of independent confirmations that reduce a suspicion to its minimum timeout
+/// (Lifeguard's `K`).
 pub const CONFIRMATIONS: u32 = ACCUSERS_MAX as u32 - 1;
 
-/// Suspicions that begin within one period in a mesh of `members`, as this node has it: an eighth of them, and 8 at least.
-/// More begin one after another. Where that many are silent at once, it may be this node that does not hear.
+/// Returns how many suspicion timers may start per period: an eighth of `members`, and at least 8.
+/// Further timers are staggered, because so many silent members may indicate a fault in this node.
 pub fn starts_max(members: usize) -> u32 {
     u32::try_from(members / 8).unwrap_or(u32::MAX).max(8)
 }
 
-/// How long a suspicion stands in a mesh of `members`: `multiplier x ln(members + 1) x period`.
+/// Returns the suspicion timeout in a mesh of `members`: `multiplier x ln(members + 1) x period`.
 pub fn timeout(multiplier: u32, members: usize, period: Duration) -> Duration {
     period.mul_f64(f64::from(multiplier) * (members as f64 + 1.0).ln())
 }
 
-/// Lifeguard's shrinking timeout: `max` while nobody else suspects, `min` once `expected` others
-/// said so of their own: `max - (max - min) log(confirmations + 1) / log(expected + 1)`.
+/// Computes Lifeguard's timeout, which shrinks from `max` without confirmations to `min` with
+/// `expected` independent ones: `max - (max - min) log(confirmations + 1) / log(expected + 1)`.
 ///
-/// With no confirmations to be expected it is `min`: that is plain SWIM.
+/// If `expected` is 0, returns `min`, as in plain SWIM.
 pub fn shrunk(min: Duration, max: Duration, confirmations: u32, expected: u32) -> Duration {
     if expected == 0 {
         return min;
@@ -38,21 +39,24 @@ pub fn shrunk(min: Duration, max: Duration, confirmations: u32, expected: u32) -
     Duration::from_secs_f64(shrunk.max(min.as_secs_f64()))
 }
 
-/// Periods within which every suspicion begins: what all members take at an eighth of them a period.
+/// The number of periods within which every suspicion timer starts. This covers all members, at an
+/// eighth of them per period.
 const STARTS_WITHIN: u32 = 9;
 
-/// How long suspicions last, as a node has it at one moment.
+/// The current parameters of a node's suspicion timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// With all the confirmations that are expected.
+    /// The timeout with all expected confirmations.
     pub min: Duration,
-    /// With none.
+    /// The timeout without confirmations.
     pub max: Duration,
-    /// Confirmations that there can be: [`CONFIRMATIONS`], or as many members as are left to give one.
+    /// The number of possible confirmations: [`CONFIRMATIONS`], or fewer if the mesh has too few
+    /// other members.
     pub expected: u32,
-    /// Time between two beginnings, where more than [`starts_max`] come within a period.
+    /// The interval between timer starts, if more than [`starts_max`] suspicions arrive within a
+    /// period.
     pub pause: Duration,
-    /// The period.
+    /// The protocol period.
     pub period: Duration,
 }
 
@@ -62,12 +66,12 @@ impl Timing {
     }
 }
 
-/// The suspicions that stand, each with its deadline.
+/// The active suspicions and their deadlines.
 #[derive(Debug, Default)]
 pub struct Suspicions {
     by_id: BTreeMap<NodeId, Suspicion>,
     by_deadline: BTreeSet<(Instant, NodeId)>,
-    /// When the next one would begin if they came one at a time.
+    /// The time at which the next timer would start if all starts were evenly spaced.
     next_start: Instant,
 }
 
@@ -78,14 +82,15 @@ pub struct Suspicion {
     pub generation: Generation,
     /// The incarnation that is suspected; a higher one refutes.
     pub incarnation: Incarnation,
-    /// Members that have accused it since the first did.
+    /// The number of accusers besides the first.
     confirmations: u32,
     since: Instant,
     deadline: Instant,
 }
 
 impl Suspicions {
-    /// Starts the clock for `member`; where it runs for this very record, takes in who else accuses it.
+    /// Starts the timer for `member`. If it is already running for this exact record, applies any
+    /// new confirmations.
     pub fn start(&mut self, member: &Member, now: Instant, timing: &Timing) {
         let (generation, incarnation) = (member.generation, member.incarnation);
         let accusers = u32::try_from(member.accusers.len()).unwrap_or(u32::MAX);
@@ -106,27 +111,28 @@ impl Suspicions {
         self.by_id.insert(member.id.clone(), suspicion);
     }
 
-    /// When a suspicion that comes now begins: at once, unless a period's share of them is used up.
+    /// Returns the start time of a new suspicion's timer, which is `now` unless this period's quota
+    /// is used up.
     fn begin(&mut self, now: Instant, timing: &Timing) -> Instant {
         let latest = now + STARTS_WITHIN * timing.period;
         self.next_start = (self.next_start.max(now) + timing.pause).min(latest);
         now.max(self.next_start - timing.period)
     }
 
-    /// Stops the clock for `id`.
+    /// Cancels the timer for `id`.
     pub fn stop(&mut self, id: &NodeId) {
         if let Some(old) = self.by_id.remove(id) {
             self.by_deadline.remove(&(old.deadline, id.clone()));
         }
     }
 
-    /// When the first of them ends.
+    /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.by_deadline.first().map(|(at, _)| *at)
     }
 
-    /// Takes out one that has ended by `now`. Those that began when they would have lasted less go on for as long as
-    /// they do now.
+    /// Removes and returns a suspicion that has expired by `now`. If the timeout has grown since a
+    /// suspicion started, that suspicion is extended instead.
     pub fn pop_ended(&mut self, now: Instant, timing: &Timing) -> Option<(NodeId, Suspicion)> {
         while self.next_deadline().is_some_and(|at| at <= now) {
             let (_, id) = self.by_deadline.pop_first()?;
@@ -141,7 +147,8 @@ impl Suspicions {
         None
     }
 
-    /// Moves every deadline: time in which this node did not listen counts against nobody.
+    /// Postpones every deadline, so that time in which this node could not receive does not count
+    /// against the suspects.
     pub fn postpone(&mut self, by: Duration) {
         self.by_deadline.clear();
         for (id, suspicion) in &mut self.by_id {
@@ -151,18 +158,18 @@ impl Suspicions {
         }
     }
 
-    /// How many stand.
+    /// Returns the number of active suspicions.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether none stands.
+    /// Returns whether no suspicion is active.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 }
 
-/// `d`, give or take a half: what keeps many nodes from doing one thing at one time.
+/// Returns `d` with up to 50 % jitter either way, so that nodes do not act in lockstep.
 pub(crate) fn jittered(rng: &mut fastrand::Rng, d: Duration) -> Duration {
     let us = micros(d);
     Duration::from_micros(us / 2 + rng.u64(0..=us))

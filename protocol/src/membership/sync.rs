@@ -12,29 +12,29 @@ use crate::membership::SwimConfig;
 use crate::membership::suspicion::jittered;
 use crate::time::Instant;
 
-/// The exchanges of a young node come after this number of periods, each about twice the last: nodes that
-/// join at the same moment through one seed each got only those who were before them.
+/// The delays, in periods, before the first exchanges of a newly joined node. They are short
+/// because nodes that join concurrently through one seed learn only of those admitted before them.
 const YOUNG_SYNCS: [u32; 4] = [1, 2, 4, 8];
 
-/// Periods from a death to the first attempt to reach the dead.
+/// The number of periods from a member's death to the first attempt to reconnect.
 const FIRST_REDIAL: u32 = 10;
 
-/// Exchanges in a period while each brings much.
+/// The number of exchanges per period, as long as each yields many changes.
 const SYNCS_PER_PERIOD: u32 = 5;
 
-/// More records than this at once go on by exchanges, fewer by datagrams, in a mesh of so large a table: what a few
-/// datagrams carry, or a 64th part.
+/// Returns the largest batch of changes that is spread by gossip rather than by exchanges: a 64th
+/// of the table, and at least as many records as a few datagrams carry.
 pub(crate) fn spread_max(members: usize) -> usize {
     (members / 64).max(8)
 }
 
-/// When to exchange state with a random member.
+/// The schedule of state exchanges with random members.
 #[derive(Debug)]
 pub(crate) struct Syncs {
     period: Duration,
     interval: Duration,
     done: usize,
-    /// Exchanges since the last one that was soon because of what it brought.
+    /// The number of exchanges since the schedule was last restarted or accelerated.
     calm: usize,
     at: Option<Instant>,
 }
@@ -45,19 +45,21 @@ impl Syncs {
         Self { period, interval, done: 0, calm: 0, at: None }
     }
 
-    /// Begins again as a young node.
+    /// Restarts the schedule, as for a newly joined node.
     pub(crate) fn restart(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         (self.done, self.calm) = (0, 0);
         self.schedule(now, rng);
     }
 
-    /// The same, admitted just now: others who came at the same moment are not in the table that it got.
+    /// Restarts and accelerates the schedule after admission, because the received table may lack
+    /// nodes that joined concurrently.
     pub(crate) fn joined(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         self.restart(now, rng);
         self.hurry(now, rng);
     }
 
-    /// An exchange has brought much: there may be more elsewhere, and others lack it. The next one is soon.
+    /// Brings the next exchange forward after one that yielded many changes. Other peers may have
+    /// more changes, or lack these.
     pub(crate) fn hurry(&mut self, now: Instant, rng: &mut fastrand::Rng) {
         self.calm = 0;
         let soon = now + jittered(rng, self.period / SYNCS_PER_PERIOD);
@@ -80,7 +82,7 @@ impl Syncs {
         self.at
     }
 
-    /// Whether an exchange is due by `now`; the next is then scheduled.
+    /// Returns whether an exchange is due by `now`, and if so schedules the next one.
     pub(crate) fn take_due(&mut self, now: Instant, rng: &mut fastrand::Rng) -> bool {
         if self.at.is_none_or(|at| at > now) {
             return false;
@@ -92,7 +94,7 @@ impl Syncs {
     }
 }
 
-/// The seeds, each dialled until it answers, and again when the one that answered is gone.
+/// The seeds. Each is dialled until it answers, and again when the answering node dies or leaves.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     period: Duration,
@@ -104,10 +106,10 @@ pub(crate) struct Seeds {
 #[derive(Debug)]
 struct Seed {
     name: String,
-    /// When to dial it; `None` while it is being dialled.
+    /// The time of the next dial, or `None` while one is in flight.
     at: Option<Instant>,
     failures: u32,
-    /// Times in a row that it was this node itself which answered.
+    /// The number of consecutive times that this node itself answered.
     echoes: u32,
     /// Whether this node itself answered the latest dial.
     is_self: bool,
@@ -115,7 +117,7 @@ struct Seed {
 }
 
 impl Seed {
-    /// Whether it may stand for several nodes, and for others from time to time.
+    /// Returns whether the seed is a host name, which may resolve to a changing set of nodes.
     fn is_name(&self) -> bool {
         self.name.parse::<SocketAddr>().is_err()
     }
@@ -131,7 +133,7 @@ impl Seeds {
         }
     }
 
-    /// Adds seeds, each to be dialled at once; returns how many were over the bound.
+    /// Adds seeds, to be dialled immediately. Returns how many were ignored because of the limit.
     pub(crate) fn add(&mut self, now: Instant, names: Vec<String>) -> usize {
         let mut refused = 0;
         for name in names {
@@ -158,7 +160,7 @@ impl Seeds {
         self.seeds.is_empty()
     }
 
-    /// Dials every seed again, now: this node has a new generation to announce.
+    /// Makes every seed due immediately, to announce this node's new generation.
     pub(crate) fn restart(&mut self, now: Instant) {
         for seed in &mut self.seeds {
             seed.at = Some(now);
@@ -170,8 +172,10 @@ impl Seeds {
         self.seeds.iter().filter_map(|seed| seed.at).min()
     }
 
-    /// A seed to dial by `now`: its index and name. An address whose node is still `present` is put off; a name is
-    /// asked again, for a mesh that has come apart among its nodes finds itself by it.
+    /// Returns the index and name of a seed that is due by `now`.
+    ///
+    /// An address is postponed while its node is `present`. A host name is always redialled,
+    /// because it can reunite a mesh that has split among the name's nodes.
     pub(crate) fn take_due(
         &mut self,
         now: Instant,
@@ -191,7 +195,7 @@ impl Seeds {
         None
     }
 
-    /// The seed answered, in the person of `by`.
+    /// Records that the node `by` answered for a seed.
     pub(crate) fn answered(
         &mut self,
         now: Instant,
@@ -205,7 +209,8 @@ impl Seeds {
         seed.at = Some(now + jittered(rng, self.idle));
     }
 
-    /// The name stood for this node itself: the next time it may stand for another.
+    /// Records that a seed led to this node itself. It is retried, because it may resolve to
+    /// another node next time.
     pub(crate) fn echoed(&mut self, now: Instant, rng: &mut fastrand::Rng, index: usize) {
         let seed = &mut self.seeds[index];
         seed.at = Some(now + jittered(rng, backoff(self.period, seed.echoes, self.idle)));
@@ -218,7 +223,7 @@ impl Seeds {
         self.seeds.iter().all(|seed| seed.is_self)
     }
 
-    /// The seed did not answer; returns its name at the first failure of an outage.
+    /// Records a failed dial. Returns the seed's name on the first failure of an outage.
     pub(crate) fn failed(
         &mut self,
         now: Instant,
@@ -233,7 +238,8 @@ impl Seeds {
         (seed.failures == 1).then(|| seed.name.clone())
     }
 
-    /// The one that answered for a seed may be gone: look soon.
+    /// Schedules an early redial of the seeds for which `id` answered, because that node may be
+    /// gone.
     pub(crate) fn gone(&mut self, now: Instant, rng: &mut fastrand::Rng, id: &NodeId) {
         for seed in &mut self.seeds {
             if seed.answered.as_ref() == Some(id) && seed.at.is_some() {
@@ -243,15 +249,17 @@ impl Seeds {
     }
 }
 
-/// The dead, each redialled with a growing pause for as long as it is remembered, so that the
-/// halves of a healed partition find each other. Never those who left.
+/// The schedule for redialling dead members, so that the sides of a healed partition find each
+/// other. Each is retried with backoff until its tombstone is dropped. Members that left are never
+/// redialled.
 #[derive(Debug)]
 pub(crate) struct Redials {
     period: Duration,
     pause_max: Duration,
     by_id: BTreeMap<NodeId, (Option<Instant>, u32)>,
     by_time: BTreeSet<(Instant, NodeId)>,
-    /// Not before this: one attempt a period, however many are dead.
+    /// The earliest time of the next redial. There is at most one per period, however many members
+    /// are dead.
     free_at: Instant,
 }
 
@@ -266,7 +274,8 @@ impl Redials {
         }
     }
 
-    /// Remembers `id` as dead. Known to be dead for long (`stale`), it is not tried soon.
+    /// Schedules redials of the dead member `id`. If its death is old (`stale`), the first redial
+    /// waits for the maximum backoff.
     pub(crate) fn add(&mut self, now: Instant, rng: &mut fastrand::Rng, id: &NodeId, stale: bool) {
         if self.by_id.contains_key(id) {
             return;
@@ -294,7 +303,7 @@ impl Redials {
         self.by_time.first().map(|(at, _)| (*at).max(self.free_at))
     }
 
-    /// The dead member to dial by `now`, if one is due.
+    /// Returns a dead member whose redial is due by `now`.
     pub(crate) fn take_due(&mut self, now: Instant) -> Option<NodeId> {
         if self.next_at().is_none_or(|at| at > now) {
             return None;
@@ -306,7 +315,7 @@ impl Redials {
         Some(id)
     }
 
-    /// The attempt failed, or brought something that did not bring it back yet.
+    /// Schedules the next attempt after a redial that failed or did not revive the member.
     pub(crate) fn failed(&mut self, now: Instant, rng: &mut fastrand::Rng, id: &NodeId) {
         if let Some((None, failures)) = self.by_id.get(id).copied() {
             let pause = backoff(self.period * FIRST_REDIAL, failures + 1, self.pause_max);

@@ -27,7 +27,7 @@ use crate::wire::codec;
 pub(crate) struct Table {
     pub(crate) records: Records,
     rows: BTreeMap<NodeId, Row>,
-    /// Dead and departed members by the time they became so.
+    /// Dead and departed members, ordered by when they died or left.
     tombstones: BTreeSet<(Instant, NodeId)>,
     epoch: u64,
     /// The sum of the hashes of present members.
@@ -41,16 +41,16 @@ struct Row {
     since: Instant,
 }
 
-/// What putting a record did.
+/// The result of storing a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Put {
-    /// What subscribers are told, if it concerns them.
+    /// The event for subscribers, if the change is visible to them.
     pub(crate) event: Option<MembershipEvent>,
-    /// The tombstone that gave way.
+    /// The tombstone that was evicted to make room.
     pub(crate) evicted: Option<NodeId>,
 }
 
-/// Why a record was not put: every row is of a present member.
+/// The error returned when the table is full of present members.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
@@ -63,7 +63,7 @@ impl Table {
         self.rows.values().map(|row| &*row.member)
     }
 
-    /// How many records there are, tombstones included.
+    /// Returns the number of records, including tombstones.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -77,7 +77,7 @@ impl Table {
         MembershipSnapshot { epoch: self.epoch, members, is_isolated: self.is_isolated }
     }
 
-    /// Whether nobody answers this node has changed: what `me`, it, tells its subscribers.
+    /// Records a change in the isolation of this node, `me`, and returns the event for subscribers.
     pub(crate) fn set_isolated(&mut self, is_isolated: bool, me: &Member) -> MembershipEvent {
         self.is_isolated = is_isolated;
         self.epoch += 1;
@@ -85,17 +85,19 @@ impl Table {
         MembershipEvent { epoch: self.epoch, change, member: me.clone() }
     }
 
-    /// The number of the last event.
+    /// Returns the sequence number of the latest event.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Equal for two tables that have the same members present, in the same incarnations; suspected or not.
+    /// Returns a digest that is equal for tables with the same present members and incarnations.
+    /// Suspicions do not affect it.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// The records here that are greater than those of another table, or that it lacks. `theirs` is in order of ids.
+    /// Returns the records that supersede those in `theirs`, and the present members missing from
+    /// it. `theirs` must be sorted by id.
     pub(crate) fn beyond(&self, theirs: &[Member]) -> Vec<Member> {
         let mut theirs = theirs.iter().peekable();
         let is_news = |mine: &&Member| {
@@ -108,7 +110,7 @@ impl Table {
         self.iter().filter(is_news).cloned().collect()
     }
 
-    /// Puts a record in the place of the one that is known. The caller has compared the two.
+    /// Inserts or replaces a record. The caller must have checked its precedence.
     pub(crate) fn put(&mut self, now: Instant, member: Member) -> Result<Put, Full> {
         let old = self.rows.get(&member.id);
         let evicted = if old.is_none() && self.rows.len() >= MEMBERS_MAX {
@@ -135,7 +137,8 @@ impl Table {
         Ok(Put { event, evicted })
     }
 
-    /// Numbers the change and names it; `None` for one that subscribers do not see.
+    /// Classifies a change and assigns its epoch. Returns `None` if the change is not visible to
+    /// subscribers.
     fn event(&mut self, old: Option<&Member>, new: &Member) -> Option<MembershipEvent> {
         use MemberState::{Alive, Dead, Left, Suspect};
         let place = |member: &Member| (member.generation_at(), member.steal);
@@ -167,13 +170,14 @@ impl Table {
         if now.saturating_since(oldest) < retention { None } else { self.evict_oldest() }
     }
 
-    /// When the oldest tombstone has been kept for `retention`.
+    /// Returns when the oldest tombstone expires.
     pub(crate) fn next_expiry(&self, retention: Duration) -> Option<Instant> {
         self.tombstones.first().map(|(since, _)| *since + retention)
     }
 }
 
-/// Of what a present member is; 0 for others. Its tags change with its incarnation.
+/// Hashes a present member's record, or returns 0 for a tombstone. Tags are omitted, because
+/// changing them also changes the incarnation.
 fn hash(member: &Member) -> u64 {
     let Member { id, generation, incarnation, gossip, steal, handlers, .. } = member;
     let is = (id, generation, incarnation, gossip, steal, handlers);

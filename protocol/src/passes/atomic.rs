@@ -3,18 +3,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An atomic `u64`. Implemented by the standard one, over mapped memory or the heap, and by a model
-/// checker's, so that what is checked is the code that runs.
+/// An atomic `u64`. Both the standard atomic and the model checker's implement this, so the model
+/// checker tests the production code.
 pub trait AtomicWord {
-    /// Reads.
+    /// Loads the value.
     fn load(&self, order: Ordering) -> u64;
-    /// Writes.
+    /// Stores a value.
     fn store(&self, value: u64, order: Ordering);
-    /// Replaces `current` by `new`: the former value, as an error where it was another.
+    /// Stores `new` if the value equals `current`, and returns the previous value.
     ///
     /// # Errors
     ///
-    /// The value that was found instead.
+    /// Returns the actual value if it differs from `current`.
     fn compare_exchange(
         &self,
         current: u64,
@@ -22,15 +22,16 @@ pub trait AtomicWord {
         success: Ordering,
         failure: Ordering,
     ) -> Result<u64, u64>;
-    /// Replaces.
+    /// Stores a value, and returns the previous one.
     fn swap(&self, value: u64, order: Ordering) -> u64;
-    /// Sets bits.
+    /// Applies a bitwise OR, and returns the previous value.
     fn fetch_or(&self, bits: u64, order: Ordering) -> u64;
-    /// Keeps bits.
+    /// Applies a bitwise AND, and returns the previous value.
     fn fetch_and(&self, bits: u64, order: Ordering) -> u64;
-    /// Orders a `SeqCst` read-modify-write before the `SeqCst` load that follows. The language's
-    /// total order of such accesses does that already, at no cost, so this is empty; a model checker
-    /// that does not know the order puts a fence here.
+    /// Orders a `SeqCst` read-modify-write before the following `SeqCst` load.
+    ///
+    /// The memory model's total order already guarantees this, so it is a no-op for real atomics. A
+    /// model checker that lacks that order inserts a fence.
     fn order_after_write();
 }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::atomic::AtomicWord;
 use crate::time::{Instant, micros};
 
-/// The beat of a row that nobody has.
+/// The heartbeat value of an unused row.
 pub const NO_BEAT: u64 = 0;
 
-/// What one observer has seen of the heartbeat table.
+/// One watchdog's last observations of the heartbeat table.
 #[derive(Clone, Debug)]
 pub struct Beats {
     grace_us: u64,
@@ -27,13 +27,14 @@ struct Seen {
 }
 
 impl Beats {
-    /// An observer of `rows` rows, that suspects one whose beat stands still for `grace`.
+    /// Creates a monitor for `rows` rows, which suspects a row whose heartbeat has stalled for
+    /// `grace`.
     pub fn new(rows: usize, grace: Duration) -> Self {
         Self { grace_us: micros(grace), seen: vec![Seen::default(); rows] }
     }
 
-    /// Looks at every row once, and calls `suspect` for each that stands still. A row that is
-    /// suspected is suspected again after another `grace`.
+    /// Checks every row once, and calls `suspect` for each stalled one. A row that stays stalled is
+    /// reported again after another `grace`.
     #[inline]
     pub fn scan<W: AtomicWord>(
         &mut self,

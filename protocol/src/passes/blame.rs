@@ -1,12 +1,13 @@
 //! Decides whether a worker's death counts against the pass that it was running.
 //!
-//! When a process dies with several passes in it, any of them may be the cause. Each is therefore
-//! *spared*: the attempt does not count. Every retry runs alone in its process (see
-//! [`solitude`](super::solitude)), so a further death identifies the culprit and counts. A retry can
-//! still have company, because a closure may depend on other passes. Such a death never poisons a
-//! pass: the pass is retried until it has started [`PASS_EXTRA_STARTS`] times more than its limit,
-//! and is then interrupted. The slot word records only one spared attempt, so the others are
-//! charged if the pass later dies alone.
+//! When a process dies while running several passes, any of them may be the cause. Each is
+//! therefore *spared*: the attempt does not count. Every retry runs alone in its process (see
+//! [`solitude`](super::solitude)), so a further death identifies the faulty pass and counts.
+//!
+//! Other passes can still run beside a retry, because its closure may depend on them. A death in
+//! that case never poisons a pass: the pass is retried until it has exceeded its limit by
+//! [`PASS_EXTRA_STARTS`] starts, and is then interrupted. The slot word records only one spared
+//! attempt, so the others are charged if the pass later dies alone.
 //!
 //! A pass that is limited to one attempt may have effects that must not be repeated. It never
 //! starts again, and its outcome says whether it was the only suspect.

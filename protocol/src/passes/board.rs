@@ -38,21 +38,21 @@ use super::layout::WORD_SLOTS;
 use super::ring::{Claim, Cursor, HintRing, Slots, Taken, Waiting, claim_slot, hinted_generation};
 use super::slot::{SlotState, SlotWord};
 
-/// At every such claim a worker looks at low priority first, so that it is late and not never.
+/// Once in this many claims, a worker checks the low-priority ring first, to prevent starvation.
 pub const LOW_TURN: u32 = 8;
 
-/// Slots, rings, sleepers.
+/// The shared state of a board: slots, hint rings and the bitmap of sleeping workers.
 pub trait Memory: Slots {
-    /// The hints of a priority.
+    /// Returns the hint ring for `priority`.
     fn hints(&self, priority: Priority) -> HintRing<'_, Self::Word>;
-    /// A bit for each worker that sleeps.
+    /// Returns the bitmap of sleeping workers.
     fn sleepers(&self) -> &[Self::Word];
 }
 
-/// The rules, over a [`Memory`].
+/// The operations that submit, claim, complete and recover passes in a [`Memory`].
 #[derive(Debug)]
 pub struct Board<'m, S> {
-    /// What they are applied to.
+    /// The memory to operate on.
     pub memory: &'m S,
 }
 
@@ -64,7 +64,7 @@ impl<S> Clone for Board<'_, S> {
 
 impl<S> Copy for Board<'_, S> {}
 
-/// How far one worker has looked in each ring, and whose turn it is.
+/// One worker's cursors into the hint rings, and its position in the rotation between priorities.
 #[derive(Clone, Debug, Default)]
 pub struct Walker {
     cursors: [Cursor; 2],
@@ -72,33 +72,34 @@ pub struct Walker {
 }
 
 impl Walker {
-    /// Looks at everything again: the worker can run more than before.
+    /// Resets the cursors, so that skipped passes are reconsidered. Call this when the worker can
+    /// run more passes than before.
     pub fn rewind(&mut self) {
         self.cursors = Default::default();
     }
 }
 
-/// What [`Board::recover`] did.
+/// The result of [`Board::recover`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// Passes that will be run again.
     pub requeued: Vec<PassId>,
     /// Passes that have no attempt left, excluding those that finished as interrupted.
     pub poisoned: Vec<PassId>,
-    /// Replies whose client was perhaps not told.
+    /// The number of replies announced again, because their client may not have been notified.
     pub announced: u32,
 }
 
 impl<S: Memory> Board<'_, S> {
-    /// Makes a free slot ready, after its owner has written a call into it, and leaves a hint. Then
-    /// [`Board::take_sleeper`].
+    /// Marks a FREE slot as READY and adds a hint for it. The owner must have written the call, and
+    /// must call [`Board::take_sleeper`] next.
     ///
-    /// `near` is where the client's last hint in this ring went, as this returned it; 0 does too.
-    /// `None` if the slot is not free.
+    /// Returns the position to pass as `near` for the client's next hint in this ring, or `None` if
+    /// the slot is not free. A `near` of 0 is always valid.
     #[inline(always)]
     pub fn publish(&self, slot: u32, free: SlotWord, priority: Priority, near: u64) -> Option<u64> {
         let ready = free.ready()?;
-        // Pair `ready` with the loads in `HintRing::take` and `scan`.
+        // Pair `ready`: synchronizes with the loads in `HintRing::take` and `scan`.
         self.memory.word(slot).store(ready.bits(), Release);
         Some(self.hint(slot, ready, priority, near))
     }
@@ -108,7 +109,8 @@ impl<S: Memory> Board<'_, S> {
         let ring = self.memory.hints(priority);
         match ring.enqueue(near, slot, ready.generation()) {
             Some(next) => {
-                // A pass in the first slot of a word may be alone: its worker would take the line back before it is used.
+                // Skip the prefetch for the first slot of a word. Its pass may be the only one in
+                // flight, and the worker would then take the cache line back before it is used.
                 if !slot.is_multiple_of(WORD_SLOTS) {
                     ring.expect_line(self.memory, next);
                 }
@@ -118,10 +120,11 @@ impl<S: Memory> Board<'_, S> {
         }
     }
 
-    /// Turns the ring once. Hints of passes that were taken back make room; those that are good, and
-    /// stand in the way because no worker there can run them, go to the tail in the order in which
-    /// they stood. A ring has two cells for a slot, so a turn is paid for by the half of a ring that
-    /// it frees.
+    /// Compacts a full ring by rotating it once, and then adds the hint.
+    ///
+    /// Hints of cancelled passes are dropped. Valid hints, which remain because no worker can run
+    /// them, move to the tail in their original order. The ring has two cells per slot, so a
+    /// rotation frees at least half of it, which amortizes the cost.
     #[cold]
     fn hint_into_full_ring(self, slot: u32, ready: SlotWord, priority: Priority) -> u64 {
         let ring = self.memory.hints(priority);
@@ -148,19 +151,19 @@ impl<S: Memory> Board<'_, S> {
         }
     }
 
-    /// Without a hint, a worker about to sleep must see the slot's word itself.
+    /// Makes the state word of a slot without a hint visible to a worker that is about to sleep.
     fn show(&self, slot: u32) {
-        // In the total order: `sleepers`.
+        // Part of the `sleepers` total order (`SeqCst`).
         self.memory.word(slot).fetch_or(0, SeqCst);
     }
 
-    /// A sleeping worker that may be woken for a pass, no longer marked as asleep. Called after
-    /// [`Board::publish`]; the caller that gets a worker wakes it.
+    /// Picks a sleeping worker that can run a pass, and clears its sleep bit. Call this after
+    /// [`Board::publish`], and wake the returned worker.
     #[inline(always)]
     pub fn take_sleeper(&self, can_run: impl Fn(WorkerIndex) -> bool) -> Option<WorkerIndex> {
         S::Word::order_after_write();
-        // In the total order: `sleepers`. A worker that marked itself before this load is seen; one that
-        // does later sees the hint.
+        // Part of the `sleepers` total order (`SeqCst`): either this load sees a worker's sleep
+        // bit, or that worker sees the hint.
         let is_any = self.memory.sleepers().iter().any(|word| word.load(SeqCst) != 0);
         is_any.then(|| self.take_of_sleepers(can_run))?
     }
@@ -185,15 +188,17 @@ impl<S: Memory> Board<'_, S> {
     #[inline(always)]
     pub fn fall_asleep(&self, worker: WorkerIndex) {
         if let Some(word) = self.memory.sleepers().get(usize::from(worker.0) / 64) {
-            // In the total order: `sleepers`.
+            // Part of the `sleepers` total order (`SeqCst`).
             word.fetch_or(1 << (worker.0 % 64), SeqCst);
             S::Word::order_after_write();
         }
     }
 
-    /// Marks this worker as awake. False if it was already: somebody wakes it for a pass. A worker
-    /// that found another one before it waited must then pass that on, with [`Board::take_sleeper`],
-    /// or the pass waits behind its own while others sleep.
+    /// Marks this worker as awake. Returns `false` if another thread has already done so, to wake
+    /// it for a pass.
+    ///
+    /// If the worker has claimed a different pass meanwhile, it must forward that wake-up with
+    /// [`Board::take_sleeper`]. Otherwise the new pass would wait while other workers sleep.
     #[inline(always)]
     pub fn wake_up(&self, worker: WorkerIndex) -> bool {
         let Some(word) = self.memory.sleepers().get(usize::from(worker.0) / 64) else {
@@ -236,9 +241,10 @@ impl<S: Memory> Board<'_, S> {
         None
     }
 
-    /// Claims a pass that the worker can run, if one waits among these slots, hinted or not. A hinted
-    /// one comes first, from whichever slot: the scan may have passed its slot before it was
-    /// submitted, and have seen a later one.
+    /// Scans `slots` and claims a pass that the worker can run, even one without a hint.
+    ///
+    /// A hinted pass in any slot takes precedence, because the scan may have just missed it and
+    /// found a later pass.
     pub fn scan(
         &self,
         slots: std::ops::Range<u32>,
@@ -258,7 +264,7 @@ impl<S: Memory> Board<'_, S> {
         mut accepts: impl Fn(Waiting) -> bool + Copy,
     ) -> Option<Claim> {
         for slot in slots.start..slots.end.min(self.memory.count()) {
-            // Pair `ready`; in the total order with `sleepers`.
+            // Acquire side of pair `ready`, and part of the `sleepers` total order.
             let word = SlotWord::from_bits(self.memory.word(slot).load(SeqCst));
             let closure = || Call::from_bits(self.memory.call(slot).load(Relaxed)).closure;
             if !word.is_ready() || !accepts(Waiting { slot, word, closure: closure() }) {
@@ -276,57 +282,59 @@ impl<S: Memory> Board<'_, S> {
         None
     }
 
-    /// The worker has written its reply: the slot is its client's again. False if the claim was no
-    /// longer the worker's, which means that it was taken for dead.
+    /// Marks a slot as DONE after its reply is written, which returns it to its client. Returns
+    /// `false` if the worker has lost the claim because it was considered dead.
     #[inline(always)]
     pub fn complete(&self, claim: Claim) -> bool {
         let Some(done) = claim.word.done() else { return false };
         let word = self.memory.word(claim.slot);
-        // No compare-and-set: while its worker lives, nobody else writes a word that is claimed.
+        // No compare-and-set is needed, because only the worker writes a CLAIMED word while it is
+        // alive.
         let is_own = word.load(Relaxed) == claim.word.bits();
         if is_own {
-            // Pair `done` with the load in `Board::done`: the reply is in the slot.
+            // Pair `done`: publishes the reply to the load in `Board::done`.
             word.store(done.bits(), Release);
         }
         is_own
     }
 
-    /// Tells the client that these slots of one word of its range may be done. True if it sleeps,
-    /// and is to be woken.
+    /// Sets `bits` in one of a client's completion words. Returns `true` if the client is asleep
+    /// and must be woken.
     #[inline(always)]
     pub fn announce(&self, completions: &S::Word, bits: u64, sleeping: &S::Word) -> bool {
-        // Pair `announced` with `gather`; in the total order: `completions`.
+        // Pair `announced`: synchronizes with `gather`. Also part of the `completions` total order.
         completions.fetch_or(bits, SeqCst);
         S::Word::order_after_write();
         sleeping.load(SeqCst) != 0
     }
 
-    /// Marks a client as asleep. It must look at its completions once more before it waits.
+    /// Marks a client as asleep. The client must check its completions once more before it waits.
     #[inline(always)]
     pub fn client_falls_asleep(&self, sleeping: &S::Word) {
-        // In the total order: `completions`.
+        // Part of the `completions` total order (`SeqCst`).
         sleeping.swap(1, SeqCst);
         S::Word::order_after_write();
     }
 
-    /// The slot's word if its pass is done.
+    /// Returns the slot's state word if it is DONE.
     #[inline(always)]
     pub fn done(&self, slot: u32) -> Option<SlotWord> {
-        // Pair `done`.
+        // Pair `done`: synchronizes with the store in `Board::complete`.
         let word = SlotWord::from_bits(self.memory.word(slot).load(Acquire));
         word.is_done().then_some(word)
     }
 
-    /// The client has read the reply: the slot is free. The word it has now.
+    /// Frees a slot after its client has read the reply, and returns the new state word.
     #[inline(always)]
     pub fn collect(&self, slot: u32, done: SlotWord) -> Option<SlotWord> {
         let free = done.freed()?;
-        // Only its client writes a word that is done.
+        // A plain store suffices, because only the client writes a DONE word.
         self.memory.word(slot).store(free.bits(), Release);
         Some(free)
     }
 
-    /// Takes a call back that no worker has claimed. The word it has now; `None` if it is too late.
+    /// Withdraws an unclaimed call, and returns the new state word. Returns `None` if it is too
+    /// late.
     pub fn take_back(&self, slot: u32, ready: SlotWord) -> Option<SlotWord> {
         if !ready.is_ready() {
             return None;
@@ -345,11 +353,13 @@ impl<S: Memory> Board<'_, S> {
             .map(SlotWord::worker)
     }
 
-    /// Takes from a dead worker what it had claimed. Only for who holds the worker's lock.
+    /// Recovers the passes that a dead worker had claimed. The caller must hold the worker's lock.
     ///
-    /// `poison` writes the reply of a pass whose attempts are over; `announce` tells the client of a
-    /// slot that is done. May be stopped anywhere and done again; a pass that was made ready and not
-    /// hinted when it was stopped is left to [`Board::rehint`].
+    /// `poison` writes the reply of a pass that has no attempts left, and `announce` notifies the
+    /// client of a DONE slot.
+    ///
+    /// Recovery can be interrupted at any point and repeated. If that leaves a READY pass without a
+    /// hint, [`Board::rehint`] adds one.
     pub fn recover(
         &self,
         dead: WorkerIndex,
@@ -401,10 +411,11 @@ impl<S: Memory> Board<'_, S> {
         word.compare_exchange(found.bits(), next.bits(), AcqRel, Relaxed).is_ok()
     }
 
-    /// Leaves a hint for every pass among these slots that waits without one: its client was killed
-    /// before it left one, or there was no room. How many there were. A hint that a worker found to be
-    /// stale before the pass was requeued, and is about to drop, counts as one: the next rehint sees
-    /// to that pass.
+    /// Adds a hint for each READY pass in `slots` that has none, and returns their number. A hint
+    /// is missing if its client was killed before adding it, or if the ring was full.
+    ///
+    /// A requeued pass may be skipped because of an old hint that a worker is about to drop as
+    /// stale. The next call handles that pass.
     pub fn rehint(&self, slots: impl IntoIterator<Item = u32>) -> u32 {
         let mut waiting: Vec<(u32, SlotWord)> = slots
             .into_iter()

@@ -45,7 +45,7 @@ pub struct IdleSlots {
 }
 
 impl IdleSlots {
-    /// Returns the positions in `words` of the idle slots. Reads `words` only if a look is due.
+    /// Returns the positions in `words` of the idle slots. Reads `words` only if a check is due.
     pub fn look(&mut self, now: Instant, words: impl Iterator<Item = SlotWord>) -> Vec<u32> {
         if now < self.next_look {
             return Vec::new();

@@ -15,20 +15,20 @@ use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 
 use super::atomic::AtomicWord;
 
-/// The completions of one client.
+/// The completion bitmap of one client.
 pub trait Completions {
-    /// Their words.
+    /// The atomic type of the bitmap's words.
     type Word: AtomicWord;
-    /// One of them.
+    /// Returns the word at `index`.
     fn word(&self, index: usize) -> &Self::Word;
-    /// The bits of a word that may be of an earlier pass.
+    /// Returns the bits of a word that may be left over from an earlier pass.
     fn doubtful(&self, index: usize) -> u64;
-    /// Whether the slot of a bit is done, by its own word.
+    /// Returns whether the slot of a bit is DONE, according to its state word.
     fn is_done(&self, index: usize, bit: u32) -> bool;
 }
 
-/// Takes the bits of `completions`, and adds them to `found`, which has as many words. Only a new bit prolongs it, so
-/// it ends whatever others write.
+/// Moves the set bits of `completions` into `found`, which must have the same number of words. Only
+/// a new bit extends the loop, so it terminates whatever other processes write.
 #[inline]
 pub fn gather(completions: &impl Completions, found: &mut [u64]) {
     let (mut index, mut unread) = (0, found.len());
@@ -36,7 +36,8 @@ pub fn gather(completions: &impl Completions, found: &mut [u64]) {
         unread -= 1;
         let word = completions.word(index);
         if word.load(Relaxed) != 0 {
-            // Pair `announced` with `Board::announce`: what that worker had announced before is seen from here on.
+            // Pair `announced`: synchronizes with `Board::announce`, which makes that worker's
+            // earlier announcements visible.
             let mut new = word.swap(0, AcqRel) & !found[index];
             let doubtful = completions.doubtful(index);
             for bit in ones(new & doubtful) {
@@ -51,7 +52,7 @@ pub fn gather(completions: &impl Completions, found: &mut [u64]) {
     }
 }
 
-/// Where the ones of some bits stand, the lowest first.
+/// Iterates over the positions of the set bits, lowest first.
 #[inline(always)]
 pub fn ones(mut bits: u64) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
@@ -63,7 +64,7 @@ pub fn ones(mut bits: u64) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The lowest `count` ones of some bits.
+/// Returns a mask of the lowest `count` set bits.
 #[inline]
 pub fn lowest(bits: u64, count: u32) -> u64 {
     let mut rest = bits;

@@ -9,7 +9,7 @@ use crate::limits::{PASS_CLIENTS_MAX, PASS_WORKERS_MAX};
 
 /// The pass file's name in its directory.
 pub const FILE_NAME: &str = "passes.map";
-/// The name of a pass file that is not whole yet.
+/// The temporary name of a pass file that is being created.
 pub const NEW_NAME: &str = "passes.new";
 /// The lock file's name.
 pub const LOCK_NAME: &str = "passes.lock";
@@ -17,7 +17,7 @@ pub const LOCK_NAME: &str = "passes.lock";
 const WORKER_BYTES: u64 = 0;
 const CLIENT_BYTES: u64 = 1 << 20;
 
-/// The byte of the lock file that is held while a pass file is made.
+/// The byte of the lock file that is locked while a pass file is created.
 pub const MAKING_BYTE: u64 = 1 << 40;
 
 const _: () = assert!(WORKER_BYTES + PASS_WORKERS_MAX as u64 <= CLIENT_BYTES);

@@ -8,31 +8,33 @@ use super::ids::{ClosureId, Priority};
 use super::slot::ATTEMPT_MAX;
 use crate::limits::PASS_PAYLOAD_BYTES_END;
 
-/// Bytes of arguments, and of a result, that lie in the slot itself.
+/// The maximum size of arguments, or of a result, that is stored in the slot itself.
 pub const INLINE_BYTES: usize = 48;
 
 const LENGTH_BITS: u32 = 20;
 const _: () = assert!(PASS_PAYLOAD_BYTES_END < 1 << LENGTH_BITS);
 
-/// The bit of a call word that says that the pass is of a client whose range another has taken, or
-/// that its client has stopped waiting at its deadline: its reply is for nobody. Set by the range's
-/// owner; the next call in the slot clears it.
+/// The flag in a call descriptor that marks the reply as unwanted, because another client took over
+/// the range, or the client stopped waiting at the deadline. The range's owner sets it, and the
+/// slot's next call clears it.
 pub const DISOWNED: u64 = 1 << 60;
 
-/// In a call's word: its client polls for the reply. It decides only how its worker waits for the next.
+/// The flag in a call descriptor that indicates that the client polls for the reply. It affects
+/// only how the worker waits for its next pass.
 pub const POLLED: u64 = 1 << 62;
 
-/// A call's description: `spare:1 | polled:1 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
+/// A call's descriptor:
+/// `spare:1 | polled:1 | traced:1 | disowned:1 | timed:1 | low:1 | attempts:6 | bytes:20 | closure:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// What to run.
+    /// The closure to run.
     pub closure: ClosureId,
-    /// How many bytes of arguments there are.
+    /// The length of the arguments.
     pub bytes: u32,
-    /// How often it may be begun, at least once and at most 63 times: a pass whose workers die that
-    /// often is poisoned.
+    /// The maximum number of attempts, from 1 to 63. A pass whose worker dies this many times is
+    /// poisoned.
     pub attempts: u8,
-    /// Which ring.
+    /// The priority, which selects the hint ring.
     pub priority: Priority,
     /// Whether the slot holds a deadline for its run.
     pub timed: bool,
@@ -41,7 +43,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// The word.
+    /// Encodes the descriptor.
     #[inline(always)]
     pub const fn to_bits(self) -> u64 {
         self.closure.0 as u64
@@ -52,8 +54,7 @@ impl Call {
             | (self.traced as u64) << 61
     }
 
-    /// The call that a word describes. Any word describes one; whether it may be believed is for
-    /// [`Call::fits`].
+    /// Decodes a descriptor. This accepts any bits, so validate the length with [`Call::fits`].
     #[inline(always)]
     pub const fn from_bits(bits: u64) -> Self {
         Self {
@@ -66,14 +67,14 @@ impl Call {
         }
     }
 
-    /// Whether its arguments can lie where a layout with such payloads says.
+    /// Returns whether the arguments fit inline or into a buffer of `payload_bytes`.
     #[inline(always)]
     pub const fn fits(self, payload_bytes: u32) -> bool {
         self.bytes <= payload_bytes || self.bytes as usize <= INLINE_BYTES
     }
 }
 
-/// How a run ended.
+/// The outcome of a pass, as stored in its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Status {
@@ -83,44 +84,44 @@ pub enum Status {
     Failed = 1,
     /// The closure panicked: the bytes are the panic's text.
     Panicked = 2,
-    /// The workers that began it died, as often as it may be begun. No bytes.
+    /// The worker died on every allowed attempt. No bytes.
     Poisoned = 3,
     /// The result was longer than a payload: the bytes are its length, as a little-endian `u64`.
     TooLong = 4,
-    /// The call in the slot could not be believed. No bytes.
+    /// The call in the slot was invalid. No bytes.
     Unreadable = 5,
     /// The last attempt exceeded its deadline. No bytes.
     TimedOut = 6,
-    /// The worker's process died while it also ran other passes, and the pass may start only once.
+    /// The worker's process died while it also ran other passes, and this pass may not start again.
     /// No bytes.
     Interrupted = 7,
     /// The filesystem had no space for the result. No bytes.
     NoSpace = 8,
 }
 
-/// A reply's description: `status:8 | cut:1 | .. | bytes:32`.
+/// A reply's descriptor: `status:8 | cut:1 | .. | bytes:32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// How it ended.
+    /// The outcome of the pass.
     pub status: Status,
-    /// How many bytes follow.
+    /// The length of the payload.
     pub bytes: u32,
-    /// Whether an error's text was cut to fit. A result never is.
+    /// Whether an error message was truncated. Results are never truncated.
     pub cut: bool,
 }
 
 impl Reply {
-    /// The word.
+    /// Encodes the descriptor.
     #[inline(always)]
     pub const fn to_bits(self) -> u64 {
         self.bytes as u64 | (self.cut as u64) << 55 | (self.status as u64) << 56
     }
 
-    /// The reply that a word describes.
+    /// Decodes a descriptor.
     ///
     /// # Errors
     ///
-    /// The status is none, or there are more bytes than a payload of the layout has.
+    /// Returns an error if the status is unknown or the length exceeds the payload size.
     #[inline]
     pub const fn from_bits(bits: u64, payload_bytes: u32) -> Result<Self, FrameError> {
         let status = match bits >> 56 {
@@ -143,16 +144,16 @@ impl Reply {
     }
 }
 
-/// Why a slot's description cannot be believed.
+/// The error returned when a slot's descriptor is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// More bytes than fit.
+    /// The length exceeds the payload size.
     #[error("corrupt pass slot: its payload length is {bytes} bytes, but the limit is {limit}")]
     TooLong {
-        /// What it claims.
+        /// The length in the descriptor.
         bytes: u32,
-        /// What fits.
+        /// The maximum length.
         limit: u32,
     },
     /// An unknown status.

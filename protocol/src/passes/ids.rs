@@ -7,9 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::limits::PASS_SLOTS_MAX;
 
-/// Bits that count how often a slot was used.
+/// The width of a slot's generation counter.
 pub(super) const GENERATION_BITS: u32 = 40;
-/// Bits that count how often a pass was begun.
+/// The width of a pass's attempt counter.
 pub(super) const ATTEMPT_BITS: u32 = 6;
 
 const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;

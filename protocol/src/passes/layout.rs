@@ -33,29 +33,29 @@ pub const CLIENT_ROW_BYTES: usize = 256;
 pub const CLOSURE_ROW_BYTES: usize = 64;
 /// Bytes of a slot.
 pub const SLOT_BYTES: usize = 128;
-/// Bytes of what a slot has apart, because few passes use it.
+/// The size of a slot's rarely used fields, which are stored separately.
 pub const EXTRAS_BYTES: usize = 128;
-/// Bytes that keep two words of different writers out of each other's cache lines; processors
-/// prefetch lines in pairs.
+/// The padding that prevents false sharing between words with different writers. It spans two cache
+/// lines, because CPUs prefetch them in pairs.
 pub const LINE_BYTES: usize = 128;
-/// Bytes of a page: what the buffers are aligned to.
+/// The page size, to which buffers are aligned.
 pub const PAGE_BYTES: usize = 4_096;
 
-/// Slots whose completions share a word.
+/// The number of slots per word of the completion bitmap.
 pub const WORD_SLOTS: u32 = 64;
 
 const _: () = assert!(PASS_CLIENT_SLOTS_MIN.is_multiple_of(WORD_SLOTS), "a range has whole words");
 
-/// Who writes a field.
+/// The process that writes a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
-    /// The process that makes the file, before anyone can see it.
+    /// The process that creates the file, before others can open it.
     Creator,
     /// The worker that holds the row.
     Worker,
     /// The client that holds the row.
     Client,
-    /// The slot's owner, as its word says.
+    /// The slot's owner, according to its state word.
     Owner,
     /// Any process, atomically.
     Anyone,
@@ -64,15 +64,15 @@ pub enum Writer {
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its record.
+    /// The name of the record that contains the field.
     pub record: &'static str,
-    /// Its name.
+    /// The field's name.
     pub name: &'static str,
     /// Bytes from the record's start.
     pub offset: usize,
-    /// Its width in bytes.
+    /// The field's size in bytes.
     pub bytes: usize,
-    /// Who writes it.
+    /// The process that writes the field.
     pub writer: Writer,
     /// A description of when the field is written.
     pub when: &'static str,
@@ -89,8 +89,10 @@ const fn field(
     Field { record, name, offset, bytes, writer, when }
 }
 
-/// Every field. Of a row, a process that has taken the lock of its dead holder writes as that would: to free
-/// it, or to say when its end was seen.
+/// The fields of all records.
+///
+/// A process that locks a dead holder's row writes on that holder's behalf, to free the row or to
+/// record when the death was detected.
 pub const FIELDS: &[Field] = &[
     field("header", "magic", 0, 8, Writer::Creator, "last, once the file is complete"),
     field("header", "version", 8, 4, Writer::Creator, "at creation"),
@@ -285,8 +287,8 @@ const fn same(a: &str, b: &str) -> bool {
     true
 }
 
-/// Where a field lies in its record. For assertions beside the structs that follow this table: an
-/// unknown field does not compile.
+/// Returns a field's offset in its record, for compile-time assertions on the structs that mirror
+/// [`FIELDS`]. An unknown field causes a compile error.
 pub const fn field_offset(record: &str, name: &str) -> usize {
     offset_of(record, name)
 }
@@ -385,7 +387,7 @@ pub enum GeometryError {
 /// Offsets in the file, in bytes from its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// What it is for.
+    /// The geometry that determines the offsets.
     pub geometry: Geometry,
     /// The workers' rows.
     pub workers: usize,
@@ -397,33 +399,33 @@ pub struct Layout {
     pub beats: usize,
     /// A bit for each sleeping worker.
     pub sleepers: usize,
-    /// For each client a line for each 64 slots: which may be done.
+    /// The completion bitmaps. Each client has one padded word per 64 slots.
     pub completions: usize,
     /// Head and tail of the two hint rings, high priority first.
     pub rings: usize,
-    /// The cells of the two.
+    /// The cells of both hint rings.
     pub cells: usize,
-    /// Cells of one: a power of two, at least twice the slots, so that hints of passes that were
-    /// taken back leave room for one of each slot.
+    /// The number of cells per ring. It is a power of two and at least twice the number of slots,
+    /// so that every slot's hint fits despite the stale hints of cancelled passes.
     pub ring_cells: u32,
     /// The slots, client by client.
     pub slots: usize,
-    /// Their extras, in the same order.
+    /// The slots' rarely used fields, in slot order.
     pub extras: usize,
     /// For each slot, the number of bytes of its result buffer that have memory.
     pub allocated: usize,
-    /// The end of what the file always has; from here on it has holes.
+    /// The size of the part that is always allocated. The rest of the file is sparse.
     pub fixed_bytes: usize,
-    /// The whole file.
+    /// The size of the whole file.
     pub file_bytes: usize,
 }
 
 impl Layout {
-    /// The layout for a geometry.
+    /// Computes the layout for a geometry.
     ///
     /// # Errors
     ///
-    /// The first number that is out of its range.
+    /// Returns an error for the first value that is out of range.
     pub fn new(geometry: Geometry) -> Result<Self, GeometryError> {
         let Geometry { clients, slots_per_client, workers, payload_bytes } = geometry;
         if !(1..=PASS_CLIENTS_MAX).contains(&clients) {
@@ -484,18 +486,18 @@ impl Layout {
         })
     }
 
-    /// All slots.
+    /// Returns the total number of slots.
     pub fn slot_count(&self) -> u32 {
         self.geometry.clients * self.geometry.slots_per_client
     }
 
-    /// Where a slot's buffer for results begins. The results of one client lie together, and so do
-    /// its arguments: neighbouring slots release their memory in one step.
+    /// Returns the offset of a slot's result buffer. A client's result buffers are contiguous, as
+    /// are its argument buffers, so adjacent slots can release their memory together.
     pub fn result_buffer(&self, slot: u32) -> usize {
         self.buffer(slot, 0)
     }
 
-    /// Where a slot's buffer for arguments begins.
+    /// Returns the offset of a slot's argument buffer.
     pub fn argument_buffer(&self, slot: u32) -> usize {
         self.buffer(slot, 1)
     }
@@ -512,8 +514,8 @@ fn ring_cells(geometry: Geometry) -> u32 {
     (2 * geometry.clients * geometry.slots_per_client).next_power_of_two()
 }
 
-/// The hash over all that two builds must agree on: the table, where the sections lie, and a specimen
-/// of each kind of word.
+/// Hashes everything that two builds must agree on: the field table, the section offsets, and a
+/// sample of each kind of encoded word.
 pub fn struct_hash() -> u64 {
     let mut text = format!(
         "{VERSION} {:x} {} {PASS_CLOSURES_MAX} {LINE_BYTES} {INLINE_BYTES}",
@@ -548,11 +550,11 @@ fn specimens() -> [u64; 5] {
 /// The header of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What the file is made for.
+    /// The capacities of the file.
     pub geometry: Geometry,
-    /// The boot of the machine that it was made in.
+    /// The id of the boot during which the file was created.
     pub boot_id: [u8; 16],
-    /// This file, and no other of that boot.
+    /// A random id that distinguishes this file from others of the same boot.
     pub instance_id: [u8; 16],
 }
 
@@ -586,7 +588,7 @@ pub enum HeaderError {
 }
 
 impl Header {
-    /// The header's bytes, without the magic: it is written when the rest is in place.
+    /// Encodes the header without the magic number, which is written last.
     pub fn to_bytes(self, layout: &Layout) -> [u8; 128] {
         let mut bytes = [0; 128];
         let mut put = |name: &str, value: &[u8]| {
@@ -605,11 +607,12 @@ impl Header {
         bytes
     }
 
-    /// Reads the beginning of a file, before it is mapped. `file_bytes` is the file's size.
+    /// Decodes and validates the header of a file before it is mapped. `file_bytes` is the file's
+    /// size.
     ///
     /// # Errors
     ///
-    /// The first thing that makes it unusable. Whether it is of this boot is for the caller to see.
+    /// Returns the first problem that makes the file unusable. The caller must check the boot id.
     pub fn from_bytes(bytes: &[u8], file_bytes: u64) -> Result<(Self, Layout), HeaderError> {
         let short = |needed: usize| HeaderError::Short { found: file_bytes, needed: needed as u64 };
         if bytes.len() < 128 || file_bytes < HEADER_BYTES as u64 {

@@ -16,45 +16,50 @@ use crate::ewma::ewma;
 use crate::limits::PASS_CLIENT_SLOTS_MAX;
 use crate::time::Instant;
 
-/// What a wake of a sleeping thread costs, from the call to its first instruction: 22 to 52
-/// microseconds were measured.
+/// The latency of waking a sleeping thread. It was measured at 22 to 52 microseconds.
 const WAKE: Duration = Duration::from_micros(50);
 
-/// Looks between two readings of the clock.
+/// The number of polls between two clock reads.
 const LOOKS: u32 = 64;
 
-/// Finds in a row after which an unsuccessful look of a worker lets work gather, for how many pauses of
-/// the processor (about 40 ns each), and how many unsuccessful looks end a row: the reply to one pass,
-/// and the next of a client that waits for it, take longer.
+/// After a streak of this many claims, a worker's next empty poll waits for `WORKER_PAUSES` pause
+/// instructions (about 40 ns each), so that a batch accumulates.
+///
+/// `ROW_ENDS` empty polls end a streak. A client that awaits each reply takes longer than that to
+/// submit its next pass, so it is not delayed.
 const GATHER_FINDS: u32 = 4;
 const WORKER_PAUSES: u32 = 20;
 const ROW_ENDS: u32 = 3;
 
-/// After a longer row it pauses about as long as the row took, up to a few microseconds. A worker that is faster than its
-/// client would else run just behind it, and take each line away while it is written.
+/// The number of pause instructions per claim in a longer streak. The worker thus pauses about as
+/// long as the streak took, up to a few microseconds.
+///
+/// A worker that is faster than its client would otherwise follow closely, and take each cache line
+/// while the client is writing it.
 const PAUSES_A_FIND: u32 = 2;
 const PAUSES_MAX: u32 = 256;
 const ROW_MAX: u32 = 512;
 
-/// Passes in flight from which on a client that waits for replies lets them gather, and for how many of them it pauses
-/// once: a small part of the time that they take at best.
+/// With at least this many passes in flight, a waiting client lets replies accumulate. It pauses
+/// once per `IN_FLIGHT_A_PAUSE` passes, which is a small fraction of their minimum run time.
 const GATHER_IN_FLIGHT: u32 = 64;
 const IN_FLIGHT_A_PAUSE: u32 = 5;
 
-/// Passes in flight from which on a client that submits between its polls does not look at each of
-/// them, and how long after a look it looks again.
+/// With at least this many passes in flight, a client that submits between polls checks for replies
+/// only every `LOOK_AGAIN_US` microseconds.
 const SKIP_IN_FLIGHT: u32 = 2;
 const LOOK_AGAIN_US: u64 = 2;
 
-/// A wait counts at most this long in the expectation, so that one quiet night does not make the
-/// first busy minute slow.
+/// The cap on each sample of the expected wait, so that a long idle period does not slow down the
+/// next busy one.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// How long a client polls inline after the last reply: a small part of a wake.
+/// How long a client keeps polling inline after the last reply. This is a small fraction of the
+/// wake-up latency.
 const POLL_INLINE: Duration = Duration::from_micros(3);
 
-/// Times in a row that inline polling may find nothing before it is tried only at every
-/// [`SPENT_TRIES`]th submission.
+/// After this many consecutive failures, inline polling is tried only once per [`SPENT_TRIES`]
+/// submissions.
 const BUDGET: u32 = 8;
 const SPENT_TRIES: u32 = 64;
 
@@ -72,35 +77,36 @@ pub enum Spin {
     Always,
 }
 
-/// What to do after an unsuccessful look.
+/// The action to take after an empty poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Look again, after n pauses of the processor.
+    /// Pause briefly and poll again.
     Look {
-        /// At least one.
+        /// The number of CPU pause instructions, at least 1.
         pauses: u32,
     },
     /// Sleep until woken.
     Sleep,
 }
 
-/// A thread's expectation of its next wait.
+/// Predicts a thread's next wait, to choose between spinning and sleeping.
 #[derive(Debug)]
 pub struct AdaptiveSpin {
     spin: Spin,
     looks: u32,
-    /// Finds in a row, with at most a few unsuccessful looks between two.
+    /// The number of successful polls in the current streak, which survives a few empty polls.
     finds: u32,
-    /// The length of the last row, halved at each unsuccessful look: the next burst gets a head start.
+    /// The length of the last streak. It is halved at each empty poll rather than reset, which
+    /// gives the next burst a head start.
     row: u32,
     row_max: u32,
     since: Option<Instant>,
-    /// Smoothed over the last waits.
+    /// A moving average of recent waits.
     expected: Duration,
 }
 
 impl AdaptiveSpin {
-    /// A thread that expects work at once.
+    /// Creates the state for a thread that expects work immediately.
     pub fn new(spin: Spin) -> Self {
         Self {
             spin,
@@ -113,7 +119,7 @@ impl AdaptiveSpin {
         }
     }
 
-    /// There was work.
+    /// Records a poll that found work.
     #[inline(always)]
     pub fn found(&mut self, now: impl FnOnce() -> Instant) {
         self.finds = self.finds.saturating_add(1);
@@ -130,14 +136,15 @@ impl AdaptiveSpin {
         self.looks = 0;
     }
 
-    /// Whether the last pass was one that its client polls for. Only then do pauses grow with the row: batches through
-    /// the actors were measured to lose a quarter of their throughput by it.
+    /// Sets whether the last pass's client polls for its reply. Only then do pauses grow with the
+    /// streak, because that was measured to reduce the throughput of batches through the actors by
+    /// a quarter.
     #[inline(always)]
     pub fn set_polled(&mut self, is_polled: bool) {
         self.row_max = if is_polled { ROW_MAX } else { GATHER_FINDS };
     }
 
-    /// There was none.
+    /// Records an empty poll, and returns the next action.
     #[inline(always)]
     pub fn nothing(&mut self, now: impl FnOnce() -> Instant) -> Next {
         self.looks = self.looks.wrapping_add(1).max(1);
@@ -167,27 +174,27 @@ impl AdaptiveSpin {
 
 const _: () = assert!(PASS_CLIENT_SLOTS_MAX <= u16::MAX as u32, "`LastPoll` counts them");
 
-/// When a client that polls looks for replies.
+/// The time at which a polling client should check for replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Poll {
-    /// Now.
+    /// Check immediately.
     Now,
-    /// After n pauses of the processor, of about 40 ns each.
+    /// Check after this many CPU pause instructions, of about 40 ns each.
     After(u32),
-    /// Not at this poll: it will submit more.
+    /// Skip this poll, because the client is still submitting.
     Skip,
 }
 
-/// What a client last saw when it polled, in one word.
+/// A client's state at its last poll, which fits in one word.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LastPoll {
     in_flight: u16,
-    /// When it looked, if it had submitted before.
+    /// The time of the last check that followed a submission.
     looked: Instant,
 }
 
 impl LastPoll {
-    /// A poll with n passes in flight.
+    /// Records a poll with `in_flight` passes in flight, and decides when to check for replies.
     #[inline(always)]
     pub fn poll(&mut self, in_flight: u32, now: impl FnOnce() -> Instant) -> Poll {
         let has_submitted = in_flight > u32::from(self.in_flight);
@@ -204,27 +211,27 @@ impl LastPoll {
         Poll::Now
     }
 
-    /// After a poll that collected n replies.
+    /// Records that a poll collected `replies` replies.
     #[inline(always)]
     pub fn collected(&mut self, replies: u32) {
         self.in_flight = u32::from(self.in_flight).saturating_sub(replies) as u16;
     }
 
-    /// The word: `looked:48 | in flight:16`.
+    /// Encodes the state as `time of last check:48 | in flight:16`.
     #[inline(always)]
     pub fn to_bits(self) -> u64 {
         self.looked.as_micros() << 16 | u64::from(self.in_flight)
     }
 
-    /// What a word says.
+    /// Decodes the state.
     #[inline(always)]
     pub fn from_bits(bits: u64) -> Self {
         Self { in_flight: bits as u16, looked: Instant::from_micros(bits >> 16) }
     }
 }
 
-/// Whether a client that has submitted should look for the reply itself, rather than leave it to the
-/// thread that sleeps until it comes: worth it while replies come within a few microseconds.
+/// Decides whether a submitting client should poll for replies itself, instead of relying on the
+/// sleeping collector thread. This pays off while replies arrive within a few microseconds.
 #[derive(Debug)]
 pub struct InlinePollBudget {
     left: u32,
@@ -238,7 +245,7 @@ impl Default for InlinePollBudget {
 }
 
 impl InlinePollBudget {
-    /// Whether to look now.
+    /// Returns whether to poll inline after this submission.
     pub fn is_worth_it(&mut self) -> bool {
         if self.left > 0 {
             return true;
@@ -247,13 +254,13 @@ impl InlinePollBudget {
         self.tries.is_multiple_of(SPENT_TRIES)
     }
 
-    /// Whether to look on, that long after the last reply.
+    /// Returns whether to keep polling, given the time since the last reply.
     #[inline]
     pub fn goes_on(since_last: Duration) -> bool {
         since_last < POLL_INLINE
     }
 
-    /// It was over, and had found something or nothing.
+    /// Records the end of inline polling, and whether it found any reply.
     pub fn ended(&mut self, found: bool) {
         self.left = if found { BUDGET } else { self.left.saturating_sub(1) };
     }
@@ -280,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_spin_lasts_as_long_as_a_wake_on_the_clock() {
-        // The clock is read at the 64th look, and counts from there.
+        // The clock is first read at the 64th poll, and the spin is timed from there.
         assert_eq!(looks_before_sleep(&mut AdaptiveSpin::new(Spin::Adaptive), 1), 127);
     }
 
@@ -313,14 +320,14 @@ mod tests {
         (0..GATHER_FINDS).for_each(|_| spinning.found(at(0)));
         assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: WORKER_PAUSES });
         assert_eq!(spinning.nothing(at(0)), Next::Look { pauses: 1 });
-        // One at a time, with an unsuccessful look between.
+        // A single empty poll between claims does not end the streak.
         let mut looks = Vec::new();
         for _ in 0..GATHER_FINDS {
             spinning.found(at(0));
             looks.push(spinning.nothing(at(0)));
         }
         assert_eq!(looks.last(), Some(&Next::Look { pauses: WORKER_PAUSES }));
-        // With more than that between them, it is somebody who waits for each reply.
+        // Several empty polls between claims indicate a client that awaits each reply.
         for _ in 0..2 * GATHER_FINDS {
             spinning.found(at(0));
             let looks = (0..ROW_ENDS).map(|_| spinning.nothing(at(0)));
@@ -360,7 +367,7 @@ mod tests {
         }
         last.collected(61);
         assert_eq!(last.poll(40, at(7)), Poll::Now);
-        // It has submitted after another client thread collected.
+        // The client has submitted again after another of its threads collected replies.
         last.collected(10);
         assert_eq!(last.poll(40, at(8)), Poll::Skip);
         assert_eq!(LastPoll::from_bits(last.to_bits()), last);

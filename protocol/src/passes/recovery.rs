@@ -13,7 +13,7 @@
 //! 2. Add hints for waiting passes that have none, in one walk over the rings.
 //! 3. Recover dead clients, whose passes have hints by now.
 //! 4. Once those effects have been performed, report joins and losses according to the current
-//!    roster.
+//!    worker table.
 //! 5. Report workers that keep running a pass past its deadline, once per run.
 
 use std::collections::VecDeque;
@@ -27,78 +27,80 @@ use crate::limits::{PASS_SCAN_EVERY, PASS_WATCH_EVERY};
 use crate::machine::Machine;
 use crate::time::Instant;
 
-/// The rows of a directory, as an observer reads them.
+/// Read access to the worker and client rows of a pass directory.
 pub trait Rows {
     /// A word of the heartbeat table.
     type Word: AtomicWord;
-    /// What tells a process from every other.
+    /// A value that uniquely identifies a process.
     type Process: Copy + Eq;
-    /// What a row says of its worker.
+    /// The description of a worker that is read from its row.
     type Worker: Clone;
 
-    /// The heartbeat table: the workers', then the clients'.
+    /// Returns the heartbeat counters of all workers, followed by those of all clients.
     fn beats(&self) -> &[Self::Word];
-    /// How many rows workers have.
+    /// Returns the number of worker rows.
     fn workers(&self) -> u16;
-    /// How many rows clients have.
+    /// Returns the number of client rows.
     fn clients(&self) -> u16;
-    /// Counts who joins and leaves.
+    /// Returns a counter that increases whenever a worker or client joins or leaves.
     fn roster(&self) -> u64;
-    /// The epoch of a worker's row; odd while it is held.
+    /// Returns the epoch of a worker's row, which is odd while the row is held.
     fn worker_epoch(&self, worker: WorkerIndex) -> u64;
-    /// The epoch of a client's row; odd while it is held.
+    /// Returns the epoch of a client's row, which is odd while the row is held.
     fn client_epoch(&self, client: ClientIndex) -> u64;
-    /// The process of a worker's row, also of one that was freed.
+    /// Returns the process that holds, or last held, a worker's row.
     fn worker_process(&self, worker: WorkerIndex) -> Self::Process;
-    /// The process of a client's row, also of one that was freed.
+    /// Returns the process that holds, or last held, a client's row.
     fn client_process(&self, client: ClientIndex) -> Self::Process;
-    /// The deadline of the pass that a worker runs.
+    /// Returns the deadline of a worker's running pass.
     fn deadline(&self, worker: WorkerIndex) -> Deadline;
-    /// How long a client wants its replies kept after its death, if it has set that.
+    /// Returns how long a client's replies are kept after its death, if it has set that.
     fn retention(&self, client: ClientIndex) -> Option<Duration>;
-    /// What a worker's row says.
+    /// Reads a worker's description from its row.
     fn worker(&self, worker: WorkerIndex) -> Self::Worker;
 }
 
-/// What [`Recovery`] is told.
+/// An input to [`Recovery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input<P> {
-    /// Look at the heartbeats now, and at the deadlines: a load a row, and no system call while all
-    /// beat.
+    /// Check the heartbeats and deadlines. This costs one load per row, and no system call unless a
+    /// heartbeat has stalled.
     Look,
     /// Probe the lock of every row that is held now, and look for passes without hints.
     FullScan,
-    /// A process has ended: probe its rows.
+    /// A process has exited, so probe its rows.
     ProcessEnded(P),
 }
 
-/// What [`Recovery`] asks for.
+/// An action that [`Recovery`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<W> {
-    /// See whether the pass file is still in its directory: who opens that now may be among others.
+    /// Check that the pass file is still in its directory. Otherwise new processes would open a
+    /// different file.
     CheckFile,
-    /// Take the lock of this worker's row; where it is free, the worker is dead: requeue or poison what
-    /// it had claimed, and free its row.
+    /// Try to lock this worker's row. If that succeeds, the worker is dead: requeue or poison its
+    /// passes, and free the row.
     ProbeWorker(WorkerIndex),
-    /// Leave a hint for each pass in these clients' slots that waits without one.
+    /// Add a hint for each waiting pass of these clients that has none.
     Rehint(Vec<ClientIndex>),
-    /// Take the lock of this client's row; where it is free, the client is gone: mark it as left, and
-    /// free the row if nothing is in its slots.
+    /// Try to lock this client's row. If that succeeds, the client is gone: mark it as left, and
+    /// free the row if its slots are empty.
     ReclaimClient {
-        /// Its row.
+        /// The client's row.
         client: ClientIndex,
-        /// If it had left by then, drop its replies first: nobody came for them in time.
+        /// If the client had left by this time, its retention has expired, so drop its replies
+        /// first.
         left_by: Instant,
     },
-    /// A worker joined since the last look.
+    /// A worker has joined since the last check.
     Joined(W),
-    /// A worker that was there at the last look is gone: dead, or left by itself.
+    /// A worker has died or left since the last check.
     Lost(W),
     /// A worker keeps running a pass past its deadline, because its process is not disposable.
     Hung(W),
 }
 
-/// One observer of a directory. A [`Machine`]; [`workers`](Self::workers) answers at once.
+/// The [`Machine`] of one watchdog. [`workers`](Self::workers) can be queried at any time.
 #[derive(Debug)]
 pub struct Recovery<R: Rows> {
     rows: R,
@@ -111,11 +113,11 @@ pub struct Recovery<R: Rows> {
     /// For each worker, the deadline that was last reported as exceeded.
     overdue: Vec<Deadline>,
     effects: VecDeque<Effect<R::Worker>>,
-    /// Whether the roster and the deadlines are to be read, once `effects` are carried.
+    /// Whether the worker rows and deadlines must be read once `effects` have been executed.
     is_unread: bool,
 }
 
-/// A worker's row at the last look.
+/// A worker's row as of the last check.
 #[derive(Clone, Debug)]
 struct Known<W> {
     epoch: u64,
@@ -123,8 +125,8 @@ struct Known<W> {
 }
 
 impl<R: Rows> Recovery<R> {
-    /// An observer that has seen nothing yet. It suspects a row whose heartbeat stands still for
-    /// `grace`, and drops the replies of a client `orphans_after` its end was noticed, unless the
+    /// Creates the state machine. It probes a row whose heartbeat has stalled for `grace`. It keeps
+    /// a dead client's replies for `orphans_after` from when the death was detected, unless the
     /// client has set its own retention.
     pub fn new(rows: R, grace: Duration, orphans_after: Duration) -> Self {
         let workers = usize::from(rows.workers());
@@ -142,12 +144,12 @@ impl<R: Rows> Recovery<R> {
         }
     }
 
-    /// The rows that it reads.
+    /// Returns the directory's rows.
     pub fn rows(&self) -> &R {
         &self.rows
     }
 
-    /// The workers that were there at the last look.
+    /// Returns the workers that were present at the last check.
     pub fn workers(&self) -> impl Iterator<Item = &R::Worker> {
         self.known.iter().filter_map(|known| known.worker.as_ref())
     }
@@ -182,7 +184,8 @@ impl<R: Rows> Recovery<R> {
     }
 
     fn process_ended(&mut self, now: Instant, process: R::Process) {
-        // A worker may have been killed while it joined or left, and may not hold its row by the epoch.
+        // Ignore the epoch of worker rows, because a worker killed while joining or leaving may not
+        // appear to hold its row.
         let workers = self.worker_rows().filter(|row| self.rows.worker_process(*row) == process);
         let clients = self.client_rows().filter(|row| {
             self.rows.client_process(*row) == process && self.rows.client_epoch(*row) % 2 == 1
@@ -204,7 +207,7 @@ impl<R: Rows> Recovery<R> {
         self.is_unread = true;
     }
 
-    /// Who joined and was lost since the last look.
+    /// Reports the workers that joined or were lost since the last check.
     fn diff_roster(&mut self) {
         let roster = self.rows.roster();
         if self.roster.replace(roster) == Some(roster) {
@@ -283,7 +286,7 @@ mod tests {
     const ORPHANS_AFTER: Duration = Duration::from_secs(60);
     const NONE: [Effect<&str>; 0] = [];
 
-    /// Two rows of workers and two of clients.
+    /// A fake directory with two worker rows and two client rows.
     #[derive(Debug, Default)]
     struct Directory {
         beats: [AtomicU64; 4],
@@ -431,7 +434,8 @@ mod tests {
             Effect::Joined("b"),
         ];
         assert_eq!(handle(&mut recovery, 5, Input::ProcessEnded(10)), expected);
-        // It may have been killed while it freed its row; of a client's row nothing is left then.
+        // The process may have been killed while freeing its rows. Only the worker's row can then
+        // need recovery.
         directory.leave(0);
         directory.leave(2);
         let expected = [WORKER_0, Effect::Lost("a")];

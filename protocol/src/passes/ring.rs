@@ -40,44 +40,45 @@ const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;
 
 const _: () = assert!((PASS_SLOTS_MAX as u64) < 1 << SLOT_BITS);
 
-/// How many positions ahead of a claim the next slot is asked for: a few short calls take as long as
-/// a line from another processor.
+/// How many ring positions ahead of a claim a slot is prefetched. Fetching a cache line from
+/// another CPU takes as long as a few short calls.
 const AHEAD: u64 = 4;
 
 /// Cells that share a cache line.
 const LINE_CELLS: u64 = 8;
 
-/// How far ahead a client asks for the ring: a line from a far processor takes as long as filling two.
+/// How many cache lines of the ring a client prefetches ahead. Fetching one from a distant CPU
+/// takes as long as filling two.
 const LINES_AHEAD: u64 = 3;
 
 /// The slots that hints point at.
 pub trait Slots {
-    /// Their words.
+    /// The atomic type of the slots' words.
     type Word: AtomicWord;
-    /// How many there are.
+    /// Returns the number of slots.
     fn count(&self) -> u32;
-    /// The word of one; `slot` is less than the count.
+    /// Returns the state word of `slot`, which must be in range.
     fn word(&self, slot: u32) -> &Self::Word;
-    /// The description of its call; `slot` is less than the count.
+    /// Returns the call descriptor of `slot`, which must be in range.
     fn call(&self, slot: u32) -> &Self::Word;
-    /// This slot will be looked at soon.
+    /// Prefetches a slot that will be accessed soon.
     #[inline(always)]
     fn expect(&self, _slot: u32) {}
-    /// This word will be changed soon.
+    /// Prefetches a word that will be written soon.
     #[inline(always)]
     fn expect_word(&self, _word: &Self::Word) {}
 }
 
-/// How far head and tail may be behind before they are moved, in a ring of at least twice as many
-/// cells: the cells of one cache line are read in one go.
+/// How far the head and tail may lag before they are updated, capped at half the ring. This lag is
+/// cheap, because that many cells share one cache line.
 const BEHIND: u64 = 8;
 
-/// How far a worker has looked.
+/// A worker's position in a hint ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The next position.
     at: u64,
-    /// From here to there, everything was dequeued.
+    /// Every hint from this position up to `at` has been dequeued.
     clear_from: u64,
 }
 
@@ -86,7 +87,7 @@ pub struct Cursor {
 pub struct Claim {
     /// The slot.
     pub slot: u32,
-    /// Its word while it is claimed.
+    /// The slot's CLAIMED word.
     pub word: SlotWord,
 }
 
@@ -120,15 +121,15 @@ impl<W> Copy for HintRing<'_, W> {}
 #[derive(Clone, Copy)]
 struct Cell(u64);
 
-/// Where a cell stands to a position.
+/// The status of a ring position, according to its cell.
 enum Standing {
-    /// Empty, in the position's lap.
+    /// The cell is empty and in the position's lap.
     Open,
     /// Holds the position's hint.
     Hint,
     /// The position was dequeued.
     Past,
-    /// The position is not open yet: the hint of a lap before is still there.
+    /// The position is not open yet, because the cell still holds a hint from the previous lap.
     Behind,
 }
 
@@ -161,7 +162,7 @@ impl Cell {
         (self.0 as u32 & ((1 << SLOT_BITS) - 1)).wrapping_sub(1)
     }
 
-    /// Whether a slot with this word is the pass that was hinted, and still waits.
+    /// Returns whether `word` is READY and has the generation that this hint refers to.
     #[inline(always)]
     fn is_of(self, word: SlotWord) -> bool {
         word.is_ready() && (self.0 >> SLOT_BITS ^ word.generation()) & GENERATION_MASK == 0
@@ -169,7 +170,7 @@ impl Cell {
 }
 
 impl<'m, W: AtomicWord> HintRing<'m, W> {
-    /// The ring over these words. The number of cells is a power of two.
+    /// Creates a view of a ring. The number of cells must be a power of two.
     #[inline(always)]
     pub fn new(head: &'m W, tail: &'m W, cells: &'m [W]) -> Self {
         debug_assert!(cells.len().is_power_of_two(), "positions are cut to cells by a mask");
@@ -186,14 +187,16 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         position >> self.cells.len().trailing_zeros()
     }
 
-    /// Leaves a hint in the first open cell, looked for from the tail on, or from `near` if that is
-    /// later: the position after one that this client has used. The position after this one; `None`
-    /// when there is no room.
+    /// Writes a hint into the first open cell, and returns the next position. Returns `None` if the
+    /// ring is full.
+    ///
+    /// The search starts at the tail, or at `near` if that is later. `near` is a position that an
+    /// earlier call by this client returned.
     #[inline(always)]
     pub fn enqueue(&self, near: u64, slot: u32, generation: u64) -> Option<u64> {
         let tail = self.tail.load(Acquire);
         let mut at = tail.max(near);
-        // Unless another client came between, this is the cell: a look at it first would only take time.
+        // This cell is open unless another client intervened, so try it without loading it first.
         if !self.fill(at, Cell::empty(self.lap(at)), slot, generation) {
             at = self.fill_first_open(at, slot, generation)?;
         }
@@ -205,14 +208,15 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     #[inline(always)]
     fn fill(&self, at: u64, open: Cell, slot: u32, generation: u64) -> bool {
         let hint = Cell::hint(self.lap(at), slot, generation);
-        // Pair `hint` with the load in `claim`; in the total order with `sleepers`.
+        // Pair `hint`: synchronizes with the load in `claim`. Also part of the `sleepers` total
+        // order.
         self.cell(at).compare_exchange(open.0, hint.0, SeqCst, Relaxed).is_ok()
     }
 
     #[cold]
     fn fill_first_open(self, mut at: u64, slot: u32, generation: u64) -> Option<u64> {
-        // Each failed try means that another enqueued. More in a row than there are cells means that
-        // the memory holds nonsense.
+        // Each failed attempt means that another process enqueued a hint. More consecutive failures
+        // than cells indicate corrupt memory.
         for _ in 0..2 * self.cells.len() {
             let found = Cell(self.cell(at).load(Acquire));
             match found.standing(self.lap(at)) {
@@ -225,7 +229,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         None
     }
 
-    /// After a hint went into the last cell of a line: a line further on, which a worker wrote a lap ago.
+    /// Prefetches a later cache line of the ring whenever a line has been filled. A worker last
+    /// wrote that line, one lap ago.
     #[inline(always)]
     pub(super) fn expect_line<S: Slots<Word = W>>(&self, slots: &S, next: u64) {
         if next.is_multiple_of(LINE_CELLS) {
@@ -233,16 +238,16 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         }
     }
 
-    /// Moves an end of the ring, once it is far enough behind.
+    /// Advances the head or tail, if it lags far enough.
     #[inline(always)]
     fn advance(&self, end: &W, from: u64, to: u64) {
         if to.wrapping_sub(from) >= BEHIND.min(self.cells.len() as u64 / 2) {
-            // Losing means that another has moved it.
+            // If this fails, another process has already advanced it.
             let _ = end.compare_exchange(from, to, Release, Relaxed);
         }
     }
 
-    /// Empties a cell whose hint is of no more use.
+    /// Empties a cell whose hint was claimed or is stale.
     #[inline(always)]
     fn empty(&self, position: u64, found: Cell) -> bool {
         let emptied = Cell::empty(self.lap(position).wrapping_add(1));
@@ -250,7 +255,7 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         cell.compare_exchange(found.0, emptied.0, AcqRel, Relaxed).is_ok()
     }
 
-    /// Claims the first hinted slot that `can_run`, from the cursor on.
+    /// Claims the first hinted pass at or after the cursor that `can_run` accepts.
     #[inline(always)]
     pub fn claim<S: Slots<Word = W>>(
         &self,
@@ -264,8 +269,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
             *cursor = Cursor { at: head, clear_from: head };
         }
         let mut claimed = None;
-        // A walk from the head meets at most a ring of cells, and as many again that others emptied
-        // meanwhile; one that is longer is caught up by the next call.
+        // Bound the walk to one lap, plus another for cells that others empty meanwhile. The next
+        // call continues from the cursor.
         for _ in 0..2 * self.cells.len() {
             let at = cursor.at;
             let found = Cell(self.cell(at).load(SeqCst));
@@ -300,8 +305,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         claimed
     }
 
-    /// Moves the head over what was dequeued, for a worker that has looked past something. Else it
-    /// would stay there when that is gone, and in the end seem to be ahead.
+    /// Advances the head over dequeued cells, for a worker that has skipped a hint. Otherwise the
+    /// head would stay behind after that hint is gone, and would eventually appear to be ahead.
     #[cold]
     fn settle(self, head: u64, end: u64) {
         let is_past = |at: &u64| {
@@ -324,7 +329,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         if slot >= slots.count() {
             return Taken::Stale;
         }
-        // Pair `ready` with the store in `Board::publish`: the call is in the slot.
+        // Pair `ready`: synchronizes with the store in `Board::publish`, which makes the call
+        // visible.
         let word = SlotWord::from_bits(slots.word(slot).load(Acquire));
         if !hint.is_of(word) {
             return Taken::Stale;
@@ -332,8 +338,8 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         claim_slot(slots, slot, word, worker, can_run)
     }
 
-    /// The hint that stands first, taken out, unless that is at this position or later: for who must
-    /// make room.
+    /// Removes and returns the first hint, if it is before position `end`. Used to make room in a
+    /// full ring.
     pub(super) fn pop_before(&self, end: u64) -> Option<(u32, u64)> {
         let head = self.head.load(Acquire);
         let mut at = head;
@@ -356,12 +362,12 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
         None
     }
 
-    /// Where the next hint goes, or a little before.
+    /// Returns the tail, which may lag slightly behind the next open position.
     pub(super) fn tail(&self) -> u64 {
         self.tail.load(Acquire)
     }
 
-    /// How many cells there are.
+    /// Returns the number of cells.
     pub(super) fn cells(&self) -> usize {
         self.cells.len()
     }
@@ -377,25 +383,25 @@ impl<'m, W: AtomicWord> HintRing<'m, W> {
     }
 }
 
-/// A hint, as it stands in a cell.
+/// Encodes a hint as it is stored in a cell.
 pub(super) fn hint_bits(lap: u64, slot: u32, generation: u64) -> u64 {
     Cell::hint(lap, slot, generation).0
 }
 
-/// The part of a generation that a hint carries.
+/// Returns the low bits of the generation, which a hint carries.
 pub(super) fn hinted_generation(word: SlotWord) -> u64 {
     word.generation() & GENERATION_MASK
 }
 
 pub(super) enum Taken {
     Claimed(Claim),
-    /// Not waiting, or not any more.
+    /// The pass is no longer waiting.
     Stale,
-    /// Waiting for a worker that has its closure.
+    /// The pass is waiting for another worker that can run it.
     Foreign,
 }
 
-/// Claims a slot that was seen ready, for a worker that can run it.
+/// Claims a slot that was observed as READY, if `can_run` accepts its pass.
 #[inline(always)]
 pub(super) fn claim_slot<S: Slots>(
     slots: &S,
@@ -404,8 +410,8 @@ pub(super) fn claim_slot<S: Slots>(
     worker: WorkerIndex,
     can_run: &mut impl FnMut(Waiting) -> bool,
 ) -> Taken {
-    // Read before the claim, and right if the claim succeeds: a generation that has not changed has
-    // had one call only.
+    // This read precedes the claim, but is valid if the claim succeeds, because each generation has
+    // only one call.
     let call = super::frame::Call::from_bits(slots.call(slot).load(Relaxed));
     if !can_run(Waiting { slot, word: ready, closure: call.closure }) {
         return Taken::Foreign;

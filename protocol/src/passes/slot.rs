@@ -32,21 +32,21 @@ const ATTEMPT: u64 = (ATTEMPT_MAX as u64) << ATTEMPT_SHIFT;
 /// The bits that describe the pass, whichever state it is in and whichever worker has it.
 const PASS: u64 = ATTEMPT | ALONE | SPARED | GENERATION_MASK;
 
-/// The generation's bits. A slot used a million times a second takes twelve days to go through them;
-/// then they begin again, and so do the fencing tokens of its passes.
+/// The mask of the generation. At a million passes per second, a slot's generation wraps around
+/// after twelve days, and so do the fencing tokens of its passes.
 pub const GENERATION_MASK: u64 = (1 << GENERATION_BITS) - 1;
 
-/// Greatest number of an attempt, counted from zero.
+/// The highest attempt number, counted from zero.
 pub const ATTEMPT_MAX: u8 = (1 << ATTEMPT_BITS) - 1;
 
 const _: () = assert!(STATE_SHIFT + 4 == 64);
 const _: () = assert!(PASS_WORKERS_MAX <= 1 << WORKER_BITS, "a word names its worker");
 const _: () = assert!(PASS_ATTEMPTS_MAX == ATTEMPT_MAX, "a word counts its attempts");
 
-/// The owner of a slot.
+/// The state of a slot, which determines its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotState {
-    /// The client's, and nothing is in it.
+    /// The slot is empty and belongs to the client.
     Free,
     /// A call waits for a worker.
     Ready,
@@ -56,27 +56,27 @@ pub enum SlotState {
     Done,
 }
 
-/// The word.
+/// The state word of a slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SlotWord(u64);
 
 impl SlotWord {
-    /// The word of a slot that was never used: what zeroed memory holds.
+    /// The word of a slot that was never used, which is all zeros.
     pub const UNUSED: Self = Self(0);
 
-    /// The word with these bits.
+    /// Creates a word from its raw bits.
     #[inline(always)]
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// Its bits.
+    /// Returns the raw bits.
     #[inline(always)]
     pub const fn bits(self) -> u64 {
         self.0
     }
 
-    /// Its state; `None` for bits that are no state.
+    /// Returns the state, or `None` if the state bits are invalid.
     #[inline]
     pub const fn state(self) -> Option<SlotState> {
         match self.0 >> STATE_SHIFT {
@@ -88,31 +88,31 @@ impl SlotWord {
         }
     }
 
-    /// Whether a call waits in it.
+    /// Returns whether the slot holds a call that waits for a worker.
     #[inline(always)]
     pub const fn is_ready(self) -> bool {
         self.0 >> STATE_SHIFT == SlotState::Ready as u64
     }
 
-    /// Whether a reply waits in it.
+    /// Returns whether the slot holds a reply that waits for the client.
     #[inline(always)]
     pub const fn is_done(self) -> bool {
         self.0 >> STATE_SHIFT == SlotState::Done as u64
     }
 
-    /// Which run of the call this is or will be, from zero.
+    /// Returns the number of the current or upcoming attempt, counted from 0.
     #[inline(always)]
     pub const fn attempt(self) -> u8 {
         (self.0 >> ATTEMPT_SHIFT) as u8 & ATTEMPT_MAX
     }
 
-    /// Who runs or ran it; meaningless unless claimed or done.
+    /// Returns the worker that runs or ran the pass. Valid only in CLAIMED and DONE.
     #[inline(always)]
     pub const fn worker(self) -> WorkerIndex {
         WorkerIndex((self.0 >> GENERATION_BITS) as u16 & ((1 << WORKER_BITS) - 1))
     }
 
-    /// How often the slot was used, modulo 2^40.
+    /// Returns how many times the slot has been used, modulo 2^40.
     #[inline(always)]
     pub const fn generation(self) -> u64 {
         self.0 & GENERATION_MASK
@@ -145,7 +145,7 @@ impl SlotWord {
         Self((state as u64) << STATE_SHIFT | (worker as u64) << GENERATION_BITS | pass)
     }
 
-    /// FREE to READY, in a new generation: the client has written a call.
+    /// Transitions from FREE to READY in a new generation, after the client has written a call.
     #[inline(always)]
     pub const fn ready(self) -> Option<Self> {
         match self.state() {
@@ -156,7 +156,7 @@ impl SlotWord {
         }
     }
 
-    /// READY to CLAIMED by this worker.
+    /// Transitions from READY to CLAIMED by `worker`.
     #[inline(always)]
     pub const fn claimed(self, worker: WorkerIndex) -> Option<Self> {
         if !self.is_ready() || worker.0 >> WORKER_BITS != 0 {
@@ -165,8 +165,8 @@ impl SlotWord {
         Some(Self::with(SlotState::Claimed, worker.0, self.0 & PASS))
     }
 
-    /// CLAIMED to DONE: its worker has written a reply, or the process that recovers a dead worker's last
-    /// attempt has.
+    /// Transitions from CLAIMED to DONE, after a reply was written by the worker, or by recovery if
+    /// the worker died on the last attempt.
     #[inline(always)]
     pub const fn done(self) -> Option<Self> {
         match self.state() {
@@ -177,8 +177,8 @@ impl SlotWord {
         }
     }
 
-    /// CLAIMED to READY with the next attempt, for who holds proof that the worker is dead. `None`
-    /// where the attempts have no number left.
+    /// Transitions from CLAIMED to READY for the next attempt. The caller must have proof that the
+    /// worker is dead. Returns `None` if the attempt counter is exhausted.
     pub const fn requeued(self) -> Option<Self> {
         match self.state() {
             Some(SlotState::Claimed) if self.attempt() < ATTEMPT_MAX => {
@@ -188,7 +188,8 @@ impl SlotWord {
         }
     }
 
-    /// DONE to FREE, or READY to FREE: the client has collected, or takes its call back.
+    /// Transitions to FREE, from DONE when the client collects the reply, or from READY when it
+    /// withdraws the call.
     #[inline(always)]
     pub const fn freed(self) -> Option<Self> {
         match self.state() {
@@ -271,8 +272,8 @@ mod tests {
     }
 
     proptest! {
-        /// Every word has exactly the changes that its state allows, and each keeps the generation
-        /// but the one that begins it.
+        /// Every word allows exactly the transitions of its state. Only FREE to READY changes the
+        /// generation.
         #[test]
         fn only_legal_changes_exist(bits: u64, worker in 0u16..1 << WORKER_BITS) {
             let word = SlotWord::from_bits(bits);

@@ -1,34 +1,35 @@
-//! Decides when a worker may run a pass that must run alone in its process.
+//! Schedules exclusive runs, in which a pass runs alone in its process.
 //!
-//! Such a pass stays in the queue until a process is empty, so the first process to become empty
-//! takes it. Meanwhile, every process that could run it stops claiming other passes.
+//! Such a pass stays queued until some process has no running passes, and that process then takes
+//! it. Meanwhile, every process that could run it stops claiming other passes.
 //!
 //! Passes that the process itself submitted are exempt, unless they too must run alone. A running
 //! closure may be waiting for one of them, so holding them back could deadlock the process.
 //!
-//! A closure can also depend on a held pass through another process, which nobody can detect. A
-//! [`Hold`] is therefore lifted at intervals.
+//! A closure can also depend on a deferred pass through another process, which cannot be detected.
+//! A [`Hold`] is therefore lifted at intervals.
 
 use super::slot::SlotWord;
 use crate::limits::{PASS_EXTRA_STARTS, PASS_HOLD};
 use crate::time::Instant;
 
-/// A period in which a process holds back other passes for one that must run alone.
+/// A period in which a process stops claiming other passes, to allow an exclusive run.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
-    /// The time at which the process began to empty itself, or to run the pass.
+    /// When the process started to wait for its running passes, or started the exclusive run.
     pub since: Instant,
-    /// The attempt of the pass that runs alone, or 0 while the process empties itself.
+    /// The attempt number of the exclusive run, or 0 while the process waits for its running
+    /// passes.
     pub attempt: u8,
 }
 
 impl Hold {
-    /// Returns `true` if the held workers may claim other passes at `now`.
+    /// Returns `true` if the paused workers may claim other passes at `now`.
     ///
-    /// The hold is lifted after [`PASS_HOLD`], and then alternates each time its age doubles. The
-    /// lifted periods resolve deadlocks. The others grow until they outlast the running passes, so
-    /// a busy process still becomes empty. Each retry after the first doubles all periods, so that
-    /// a culprit that crashes late is alone for longer.
+    /// The pause is lifted after [`PASS_HOLD`], and then toggles each time its age doubles. The
+    /// lifted periods resolve deadlocks. The paused periods grow until they outlast the running
+    /// passes, so even a busy process becomes idle. Each retry after the first doubles all periods,
+    /// so that a pass that crashes late runs alone for longer.
     pub fn is_lifted(self, now: Instant) -> bool {
         let first = PASS_HOLD.as_micros() << self.attempt.saturating_sub(1).min(PASS_EXTRA_STARTS);
         let periods = now.saturating_since(self.since).as_micros() / first;
@@ -36,30 +37,30 @@ impl Hold {
     }
 }
 
-/// Returns `true` if a held worker may claim the pass with this READY word. `is_own` says whether
+/// Returns `true` if a paused worker may claim the pass with this READY word. `is_own` is set if
 /// the worker's process submitted the pass.
 pub fn is_exempt(word: SlotWord, is_own: bool, is_lifted: bool) -> bool {
     if word.runs_alone() { is_own && is_lifted && word.attempt() == 0 } else { is_own || is_lifted }
 }
 
-/// What one worker of a process is doing.
+/// The status of one worker with respect to exclusive runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The worker claims ordinary passes, and may be running one.
     Free,
-    /// The worker claims only exempt passes, for the sake of another worker.
+    /// The worker claims only exempt passes, so that another worker can run a pass alone.
     Held,
-    /// The worker is held, and waits for its turn to run a pass alone.
+    /// The worker is paused, and waits to run a pass alone.
     Waiting,
     /// The worker runs a pass alone.
     Alone,
 }
 
-/// Returns the next standing of a worker that is between two passes.
+/// Returns the next status of a worker that is between two passes.
 ///
-/// `has_suspect` says whether a queued pass that the worker can run must run alone. `others` are
-/// the standings of the process's other workers. The caller must record the result before another
-/// worker of the process calls this function.
+/// `has_suspect` is set if the worker could run a queued pass that must run alone. `others` are the
+/// statuses of the process's other workers. The caller must record the result before another worker
+/// of the process calls this function.
 pub fn next_standing(has_suspect: bool, others: &[Standing]) -> Standing {
     let any = |standing| others.contains(&standing);
     match has_suspect {

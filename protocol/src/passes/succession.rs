@@ -38,23 +38,24 @@ impl Occupant {
     }
 }
 
-/// A choice of ranges, tried in the order of [`Choice::ALL`].
+/// A kind of range that a new client can take. The kinds are tried in the order of [`Choice::ALL`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// That of a dead client of its name, whose replies it adopts.
+    /// The range of a dead client with the same name, whose replies are adopted.
     Namesake,
-    /// One with nothing in it.
+    /// An empty range.
     Clean,
-    /// That of another dead client, by [`Occupant::eviction_rank`].
+    /// The range of any other dead client, chosen by [`Occupant::eviction_rank`].
     Stranger,
 }
 
 impl Choice {
-    /// All, the best first.
+    /// All kinds, in order of preference.
     pub const ALL: [Self; 3] = [Self::Namesake, Self::Clean, Self::Stranger];
 
-    /// Whether a client of this name takes this range, which holds something of a dead client or not.
-    /// That one's name is asked for where it matters.
+    /// Returns whether a range is of this kind for a client called `name`. `has_leftovers` is set
+    /// if the range holds a dead client's passes. `predecessor` returns that client's name, and is
+    /// called only if needed.
     pub fn takes(
         self,
         name: &str,
@@ -68,7 +69,8 @@ impl Choice {
         }
     }
 
-    /// Whether what is in the range is dropped, once it has run, rather than told to the new client.
+    /// Returns whether replies to the range's old passes are dropped instead of delivered to the
+    /// new client.
     pub fn disowns(self) -> bool {
         self == Self::Stranger
     }
@@ -78,7 +80,7 @@ impl Choice {
 mod tests {
     use super::*;
 
-    /// Takes the first range of these, each with what it holds: `None` is clean.
+    /// Chooses among `ranges`. Each holds the name of its dead client, or `None` if it is empty.
     fn choose(name: &str, ranges: &[Option<&str>]) -> Option<(Choice, usize)> {
         Choice::ALL.into_iter().find_map(|choice| {
             let takes = |dead: &Option<&str>| {

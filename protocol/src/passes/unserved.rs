@@ -10,7 +10,7 @@ use super::waits::Waits;
 use crate::limits::PASS_RESTART_FACTOR;
 use crate::time::Instant;
 
-/// The passes of a client that wait without a worker, and since when.
+/// Tracks how long each of a client's passes has waited without a suitable worker.
 #[derive(Debug)]
 pub struct Unserved {
     after: Duration,
@@ -18,7 +18,7 @@ pub struct Unserved {
 }
 
 impl Unserved {
-    /// Passes come back after this time.
+    /// Creates a tracker that gives up on a pass once it has had no worker for `after`.
     pub fn new(after: Duration) -> Self {
         Self { after, waits: Waits::default() }
     }

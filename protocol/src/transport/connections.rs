@@ -1,10 +1,10 @@
 //! Decides which connections a listener keeps when it is full.
 //!
-//! A new connection is never refused for lack of room, because idle connections could then occupy
-//! every place. Instead the listener closes the oldest connection of the address that has the most.
-//! Each stage of the handshake has its own limit, so a connection never displaces one that has got
-//! further. If more than 128 nodes start a handshake with one seed at once, some of them have to
-//! retry.
+//! A new connection is never refused for lack of room, because idle connections could then use up
+//! the whole limit. Instead the listener closes the oldest connection of the address that has the
+//! most. Each phase of the handshake has its own limit, so a connection never displaces one in a
+//! later phase. If more than 128 nodes start a handshake with one seed at once, some of them have
+//! to retry.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -16,25 +16,25 @@ use crate::limits::{
 use crate::time::Instant;
 use crate::transport::rates::Rates;
 
-/// What the peer of a connection has proven.
+/// The phase of a connection, which reflects how far its peer is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Nothing.
+    /// The peer has proven nothing yet.
     Accepted,
-    /// That it has a key, or a recording of somebody who has.
+    /// The peer has sent a valid opening message, which may be a replay.
     Opened,
-    /// That it has a key.
+    /// The peer has proven that it has a key.
     Confirmed,
-    /// That it is a member, which sends application traffic on this connection.
+    /// The peer is a member, and sends application traffic on this connection.
     Parcels,
 }
 
 /// One connection of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Connection {
-    /// Where it comes from.
+    /// The peer's IP address.
     pub source: IpAddr,
-    /// Greater for a later one.
+    /// A sequence number, which is greater for later connections.
     pub number: u64,
 }
 
@@ -43,13 +43,14 @@ pub struct Connection {
 pub struct Connections {
     stages: [Places; 4],
     replies: Rates<IpAddr>,
-    /// The fingerprints of the last [`OPENINGS_MAX`] openings that were answered; and the same, oldest first.
+    /// The fingerprints of the last [`OPENINGS_MAX`] answered openings. `answered_in_order` lists
+    /// them oldest first.
     answered: HashSet<u64>,
     answered_in_order: VecDeque<u64>,
 }
 
 impl Connections {
-    /// For a listener that serves `confirmed_max` peers at once.
+    /// Creates the table for a listener that serves up to `confirmed_max` peers at once.
     pub fn new(confirmed_max: usize) -> Self {
         let handshakes = || Places::new(HANDSHAKES_MAX, HANDSHAKES_OF_SOURCE_MAX);
         let served = |max| Places::new(max, max);
@@ -59,19 +60,21 @@ impl Connections {
         Self { stages, replies: Rates::new(HANDSHAKE_RATE_MAX), answered, answered_in_order }
     }
 
-    /// A connection has reached a stage. Returns another one that is to be closed for it, and is forgotten.
+    /// Moves a connection to a new phase. If that evicts another connection, returns it for the
+    /// caller to close.
     pub fn enter(&mut self, connection: Connection, stage: Stage) -> Option<Connection> {
         self.remove(connection);
         self.stages[stage as usize].insert(connection)
     }
 
-    /// A connection has ended.
+    /// Removes a closed connection.
     pub fn remove(&mut self, connection: Connection) {
         self.stages.iter_mut().for_each(|places| places.remove(connection));
     }
 
-    /// Whether a good opening from `source` gets a reply now, which is what a handshake costs. One whose
-    /// [fingerprint](super::handshake::Responder::fingerprint) was answered before gets none, and uses nobody's rate.
+    /// Returns whether to reply to a valid opening from `source`, which is the expensive part of a
+    /// handshake. An opening with a known [fingerprint](super::handshake::Responder::fingerprint)
+    /// is rejected without counting against any rate limit.
     pub fn may_reply(&mut self, now: Instant, source: IpAddr, fingerprint: Option<u64>) -> bool {
         if fingerprint.is_some_and(|it| self.answered.contains(&it))
             || !self.replies.admit(now, source)
@@ -93,7 +96,7 @@ impl Connections {
 struct Places {
     free: usize,
     of_source_max: usize,
-    /// No set is empty.
+    /// The connection numbers of each address. No set is empty.
     by_source: BTreeMap<IpAddr, BTreeSet<u64>>,
 }
 

@@ -20,12 +20,13 @@ use crate::transport::replay::ReplayWindows;
 use crate::transport::seal::{self, Nonce};
 use crate::wire::datagram::{self, Addressee, Body, CLEAR, Datagram, DatagramError, Label, Sender};
 
-/// Both directions of a process's datagrams.
+/// The state for encrypting and filtering one process's datagrams.
 #[derive(Debug)]
 pub struct Datagrams {
     label: Label,
     me: NodeId,
-    /// The generation that this process began with. Its windows hold for the later ones too.
+    /// The generation that this process started with. The replay windows remain valid for its later
+    /// generations.
     first_generation: Generation,
     sealed: u64,
     windows: ReplayWindows,
@@ -35,7 +36,7 @@ pub struct Datagrams {
 }
 
 impl Datagrams {
-    /// For the process that has registered as `me`.
+    /// Creates the state for the process that has registered as `me`.
     pub fn new(label: impl Into<Label>, me: Sender) -> Self {
         Self {
             label: label.into(),
@@ -49,7 +50,8 @@ impl Datagrams {
         }
     }
 
-    /// The bytes that carry `message` to `to`. `nonce` is called where they are sealed.
+    /// Builds the datagram that carries `message` to `to`. `nonce` is called only if the datagram
+    /// is encrypted.
     pub fn outgoing(
         &mut self,
         keyring: &Keyring,
@@ -65,7 +67,8 @@ impl Datagrams {
         seal::seal(key, self.label, to, self.sealed, &nonce(), &message)
     }
 
-    /// The datagram in `bytes`, which may be overwritten, and the key that it was sealed with.
+    /// Validates and decodes the datagram in `bytes`, which may be overwritten. Also returns the id
+    /// of its key, if it was encrypted.
     ///
     /// # Errors
     /// [`DatagramError`]: it is to be dropped without an answer.
@@ -101,8 +104,9 @@ impl Datagrams {
         Ok((datagram::decode(version, opened.message)?, Some(opened.key)))
     }
 
-    /// What is taken of a message to an earlier process. It is a recording, or its sender has not heard of the restart:
-    /// the answer to its ping tells it.
+    /// Filters a datagram addressed to an earlier process of this node, keeping only a bare ping.
+    /// Either it is a replay, or its sender has missed the restart and will learn of it from the
+    /// ack.
     fn stale_ping(&mut self, now: Instant, datagram: Datagram) -> Result<Datagram, DatagramError> {
         let Datagram { from, body, .. } = datagram;
         if !matches!(body, Body::Ping { .. }) || !self.stale_pings.admit(now, ()) {

@@ -40,16 +40,16 @@ use crate::wire::version::WireVersion;
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const TAG_BYTES: usize = 16;
-/// The room in a handshake frame beside its prefix, an ephemeral key and a tag.
+/// The space in a handshake frame after its prefix, an ephemeral key and a tag.
 const HELLO_BYTES_MAX: usize = HANDSHAKE_BYTES_MAX - 4 - 32 - TAG_BYTES;
-/// The largest message of Noise.
+/// The maximum size of a Noise message.
 const RECORD_BYTES: usize = 65_535;
 const RECORD_TEXT_BYTES: usize = RECORD_BYTES - TAG_BYTES;
 
-/// The secret of one side of one handshake: from the operating system's randomness.
+/// One side's ephemeral secret for one handshake. It must come from the OS's random source.
 pub type Ephemeral = Zeroizing<[u8; 32]>;
 
-/// What a stream is for. One that is led to the other port fails its handshake.
+/// The purpose of a stream. A stream that is redirected to the other port fails its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     /// Joins, exchanges of state, pings.
@@ -61,21 +61,22 @@ pub enum Port {
 /// This end of a stream.
 #[derive(Clone, Debug)]
 pub struct Local {
-    /// What the stream is for.
+    /// The purpose of the stream.
     pub port: Port,
     /// The mesh of this node.
     pub mesh: MeshIdentity,
     /// This node.
     pub me: Sender,
-    /// Its keys.
+    /// This node's keys.
     pub keyring: Keyring,
 }
 
 impl Local {
-    /// Checks a peer's greeting; returns who it is.
+    /// Validates a peer's [`Hello`], and returns the peer's identity.
     ///
     /// # Errors
-    /// [`StreamError`] when it is of another mesh, or sends datagrams that this node could not open.
+    /// Returns a [`StreamError`] if the peer belongs to another mesh, or if this node's keyring
+    /// would reject its datagrams.
     pub fn accept(&self, peer: Hello) -> Result<Sender, StreamError> {
         if let Some(difference) = self.mesh.difference(&peer.mesh) {
             return Err(difference.into());
@@ -86,7 +87,8 @@ impl Local {
         Ok(peer.from)
     }
 
-    /// The opening, or the reply.
+    /// Builds the frame that carries this node's [`Hello`], which is either the opening or the
+    /// reply.
     fn greeting(&self, noise: Option<&mut Noise>) -> Vec<u8> {
         let sends_with = self.keyring.sends_with();
         let hello = codec::encode(&Hello { mesh: self.mesh, from: self.me.clone(), sends_with });
@@ -100,7 +102,7 @@ impl Local {
     }
 }
 
-/// The length that a frame of the handshake announces.
+/// Decodes and validates the length of a handshake frame.
 ///
 /// # Errors
 /// [`StreamError::Foreign`] above [`HANDSHAKE_BYTES_MAX`]: no more is read of a peer that has proven nothing.
@@ -109,14 +111,14 @@ pub fn handshake_len(header: [u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamEr
     if length > HANDSHAKE_BYTES_MAX { Err(StreamError::Foreign) } else { Ok(length) }
 }
 
-/// The frame that tells a peer why its opening failed, where it speaks meshwork.
+/// Returns the frame that rejects a peer's opening, if the cause is its key or wire version.
 pub fn refusal(local: &Local, error: &StreamError) -> Option<Vec<u8>> {
     use StreamError::{KeyUnknown, NotSealed, Version};
     matches!(error, KeyUnknown(_) | NotSealed | Version(_))
         .then(|| frame(&prefix(local.mesh.version, None)).expect("a prefix fits a frame"))
 }
 
-/// The side that has connected, between its opening and the reply.
+/// The connecting side of a handshake, while it waits for the reply.
 #[derive(Debug)]
 pub struct Initiator {
     noise: Option<Noise>,
@@ -124,7 +126,7 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Begins a handshake with the key that `local` sends with; returns the opening, a whole frame.
+    /// Starts a handshake with `local`'s sending key, and returns the opening as a complete frame.
     pub fn open(local: &Local, ephemeral: &Ephemeral) -> (Self, Vec<u8>) {
         let key = local.keyring.sending_key();
         let version = local.mesh.version;
@@ -134,11 +136,12 @@ impl Initiator {
         (Self { noise, version }, opening)
     }
 
-    /// Takes the payload of the reply. Returns the peer's greeting, for [`Local::accept`], and the confirmation, a whole
-    /// frame that is sent before any other.
+    /// Processes the payload of the reply. Returns the peer's [`Hello`] for [`Local::accept`], the
+    /// cipher, and the confirmation frame, which must be sent before any other.
     ///
     /// # Errors
-    /// [`StreamError`]; the stream is to be closed. A reply in the clear to a sealed opening is one.
+    /// Returns a [`StreamError`] if the reply is invalid, such as an unencrypted reply to an
+    /// encrypted opening. The caller must then close the stream.
     pub fn finish(mut self, reply: &[u8]) -> Result<(Hello, Cipher, Vec<u8>), StreamError> {
         let (versions, byte, message) = split_prefix(self.version, reply)?;
         let hello = match ((byte, message), &mut self.noise) {
@@ -156,7 +159,7 @@ impl Initiator {
     }
 }
 
-/// The side that has accepted, between the opening and its reply.
+/// The accepting side of a handshake, after it has read the opening and before it replies.
 #[derive(Debug)]
 pub struct Responder {
     noise: Option<Noise>,
@@ -166,10 +169,12 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Takes the payload of an opening. That costs some hashes and a tag, and no work on the curve.
+    /// Processes the payload of an opening. This costs a few hashes and a tag check, but no
+    /// elliptic-curve operation.
     ///
     /// # Errors
-    /// [`StreamError`]; the stream is to be closed, after its [`refusal`].
+    /// Returns a [`StreamError`] if the opening is invalid. The caller must then send any
+    /// [`refusal`] and close the stream.
     pub fn read(local: &Local, ephemeral: &Ephemeral, opening: &[u8]) -> Result<Self, StreamError> {
         let (versions, byte, message) = split_prefix(local.mesh.version, opening)?;
         match (byte, message) {
@@ -194,19 +199,20 @@ impl Responder {
         }
     }
 
-    /// What tells a sealed opening from all others; without the key nobody makes one that has another.
+    /// Returns a hash that identifies an encrypted opening. A valid opening with a different hash
+    /// cannot be made without the key.
     pub fn fingerprint(&self) -> Option<u64> {
         self.fingerprint
     }
 
-    /// Returns the reply, a whole frame. That costs two multiplications on the curve.
+    /// Returns the reply as a complete frame. This costs two elliptic-curve multiplications.
     pub fn reply(mut self, local: &Local) -> (Unconfirmed, Vec<u8>) {
         let reply = local.greeting(self.noise.as_mut());
         (Unconfirmed { cipher: Cipher::new(self.noise, self.versions), peer: self.peer }, reply)
     }
 }
 
-/// The side that has accepted, between its reply and the confirmation.
+/// The accepting side of a handshake, while it waits for the confirmation.
 #[derive(Debug)]
 pub struct Unconfirmed {
     cipher: Cipher,
@@ -214,10 +220,12 @@ pub struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// Takes the payload of the confirmation. Returns the peer's greeting, for [`Local::accept`].
+    /// Processes the payload of the confirmation. Returns the peer's [`Hello`] for
+    /// [`Local::accept`], and the cipher.
     ///
     /// # Errors
-    /// [`StreamError::Unauthentic`] where the opening was a recording.
+    /// Returns [`StreamError::Unauthentic`] if the confirmation is invalid, as after a replayed
+    /// opening.
     pub fn confirm(mut self, confirmation: &[u8]) -> Result<(Hello, Cipher), StreamError> {
         let versions = self.cipher.versions;
         if *self.cipher.open_bytes(confirmation)? != *versions.confirmation(versions.ours) {
@@ -227,10 +235,11 @@ impl Unconfirmed {
     }
 }
 
-/// Seals and opens the frames of one stream, each direction in its order; without a key it only encodes them.
+/// Encrypts and decrypts the frames of one stream, which must be processed in order. Without a key,
+/// it only encodes and decodes them.
 ///
-/// A sealed payload is a row of Noise messages, all of 65,535 bytes but the last, which is shorter: a frame that is cut
-/// between two of them does not open.
+/// An encrypted payload is a sequence of 65,535-byte Noise messages, followed by a shorter one. A
+/// frame that is truncated between two messages is therefore rejected.
 #[derive(Debug)]
 pub struct Cipher {
     noise: Option<(KeyId, Box<TransportState>)>,
@@ -245,13 +254,13 @@ impl Cipher {
         Self { noise, versions }
     }
 
-    /// Whether a node would begin the stream with another key by now. The side that has opened it opens a new one then,
-    /// a stage before its peer drops the key.
+    /// Returns whether a new stream would use a different key. The initiator then reconnects, one
+    /// step of the key rotation before its peer drops the old key.
     pub fn is_outdated(&self, keyring: &Keyring) -> bool {
         self.key() != keyring.sends_with()
     }
 
-    /// Whether the stream may still carry anything.
+    /// Returns whether the keyring still accepts this stream's key.
     pub fn is_accepted(&self, keyring: &Keyring) -> bool {
         keyring.accepts(self.key())
     }
@@ -265,10 +274,11 @@ impl Cipher {
         self.noise.as_ref().map(|(key, _)| *key)
     }
 
-    /// The whole frame of `message`.
+    /// Encodes and encrypts `message` as a complete frame.
     ///
     /// # Errors
-    /// [`StreamError::TooLong`]; the stream is to be closed.
+    /// Returns [`StreamError::TooLong`] if the frame exceeds the size limit. The caller must then
+    /// close the stream.
     pub fn seal<T: Serialize>(&mut self, message: &T) -> Result<Vec<u8>, StreamError> {
         self.seal_bytes(&self.versions.ours.extend(codec::encode(message), FRAME_BYTES_MAX))
     }
@@ -283,10 +293,11 @@ impl Cipher {
         frame(&payload)
     }
 
-    /// The message in the payload of the next frame.
+    /// Decrypts and decodes the payload of the next frame.
     ///
     /// # Errors
-    /// [`StreamError`]; the stream is to be closed.
+    /// Returns a [`StreamError`] if authentication or decoding fails. The caller must then close
+    /// the stream.
     pub fn open<T: DeserializeOwned>(&mut self, payload: &[u8]) -> Result<T, StreamError> {
         let text = self.open_bytes(payload)?;
         self.versions.decode(&text)
@@ -348,7 +359,7 @@ struct Noise {
 }
 
 impl Noise {
-    /// `version` is that of the initiator.
+    /// Creates the handshake state. `version` is the initiator's wire version.
     fn new(key: &Key, version: WireVersion, port: Port, ephemeral: &Ephemeral, role: Role) -> Self {
         let prologue = [&prefix(version, Some(key.id()))[..], &[port as u8]].concat();
         let build = || {
@@ -381,14 +392,15 @@ impl Noise {
         Some(hello)
     }
 
-    /// Only the opening needs it, and snow does not wipe its copy.
+    /// Zeroes snow's copy of the pre-shared key, which snow does not do itself. Only the opening
+    /// needs that key.
     fn wipe_key(&mut self) {
         self.state.set_psk(0, &[0; KEY_BYTES]).expect("it was set before");
         std::hint::black_box(&self.state);
     }
 }
 
-/// snow's own primitives, with the caller's randomness.
+/// A resolver that combines snow's default primitives with the caller's randomness.
 struct Resolver(Cell<Option<Ephemeral>>);
 
 impl CryptoResolver for Resolver {
@@ -409,7 +421,7 @@ impl CryptoResolver for Resolver {
     }
 }
 
-/// Gives its bytes for one ephemeral key, and fails if it is asked for anything else.
+/// A random source that yields the bytes of one ephemeral key, and fails any other request.
 struct Once(Option<Ephemeral>);
 
 impl types::Random for Once {

@@ -49,7 +49,7 @@ impl Key {
         let derive = |purpose: &[u8], into: &mut [u8]| {
             hkdf.expand(purpose, into).expect("HKDF gives 32 bytes");
         };
-        // Derived in their final place: a move would leave a copy behind.
+        // Derive the subkeys in place, because a move would leave a copy behind.
         let mut secrets = Arc::<Secrets>::default();
         let Secrets { datagrams, streams } =
             Arc::get_mut(&mut secrets).expect("it has no clone yet");
@@ -236,7 +236,8 @@ impl Keyring {
         self.keys.first().filter(|_| self.encryption != Encryption::Accept)
     }
 
-    /// The keys that a header's byte may stand for: one pair of keys in 255 has the same.
+    /// Returns the keys whose id matches a header's key byte. Two keys share that byte with a
+    /// probability of 1 in 255.
     pub(super) fn candidates(&self, byte: u8) -> impl Iterator<Item = &Key> {
         self.keys.iter().filter(move |key| key.id.byte() == byte)
     }

@@ -55,7 +55,7 @@ impl Outbox {
         unsent
     }
 
-    /// Returns whether nothing waits.
+    /// Returns whether no payload is queued.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -67,7 +67,8 @@ impl Outbox {
 
     /// Takes the pieces of the next frame.
     ///
-    /// Only a frame's first payload is cut, so even a busy stream is often between payloads.
+    /// Only a frame's first payload is ever split, so even a busy stream often reaches a payload
+    /// boundary.
     pub fn take_frame(&mut self) -> Vec<Piece> {
         let (mut pieces, mut room) = (Vec::new(), PARCEL_FRAME_BYTES);
         while pieces.len() < PARCEL_PIECES_MAX
@@ -94,7 +95,7 @@ impl Outbox {
 /// Consecutive payloads for one service.
 pub type Run = (Service, Vec<Vec<u8>>);
 
-/// Puts the payloads of one stream together.
+/// Reassembles the payloads of one stream.
 #[derive(Debug, Default)]
 pub struct Inbox {
     partial: Option<Piece>,
@@ -149,7 +150,8 @@ impl Progress {
         self.sent_at = now;
     }
 
-    /// Takes a receipt. One that confirms none of the outstanding frames is no sign of health.
+    /// Processes a receipt. If frames are outstanding and it confirms none of them, the stall timer
+    /// is not reset.
     pub fn confirm(&mut self, now: Instant, frames: u64) {
         if frames == self.sent || (self.confirmed + 1..self.sent).contains(&frames) {
             (self.confirmed, self.confirmed_at) = (frames, now);
@@ -161,12 +163,12 @@ impl Progress {
         self.confirmed == self.sent
     }
 
-    /// Returns whether the stream must be given up.
+    /// Returns whether the stream has stalled and must be closed.
     pub fn is_stalled(&self, now: Instant) -> bool {
         now > self.confirmed_at + RESPONSE_TIMEOUT
     }
 
-    /// Returns whether the stream is no longer worth keeping.
+    /// Returns whether the stream has been idle for long enough to be closed.
     pub fn is_idle(&self, now: Instant) -> bool {
         now >= self.sent_at + PARCEL_STREAM_IDLE
     }
@@ -175,7 +177,7 @@ impl Progress {
 /// Why a stream failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It could not be opened, or it broke or stalled.
+    /// The stream could not be opened, or it broke or stalled.
     Broken,
     /// The peer's wire version has no such streams.
     OldPeer,

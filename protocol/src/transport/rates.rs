@@ -13,10 +13,10 @@ use std::time::Duration;
 use crate::limits::{MACHINE_RATE_MAX, SOURCE_RATE_MAX, SOURCES_MAX};
 use crate::time::Instant;
 
-/// A sender may use a second's share at once.
+/// A sender may use one second's quota in a single burst.
 const BURST: Duration = Duration::from_secs(1);
 
-/// How many datagrams are taken from each address and port, and from each machine.
+/// Rate limits for datagrams, per socket address and per IP address.
 #[derive(Debug)]
 pub(super) struct SourceRates {
     by_address: Rates<SocketAddr>,
@@ -30,40 +30,42 @@ impl Default for SourceRates {
 }
 
 impl SourceRates {
-    /// Whether a datagram of `from` may be taken now.
+    /// Returns whether a datagram from `from` is within the limits, and counts it.
     pub(super) fn admit(&mut self, now: Instant, from: SocketAddr) -> bool {
         self.by_address.admit(now, from) && self.by_machine.admit(now, from.ip())
     }
 }
 
-/// A share for each that sent something within the last second, by the generic cell rate algorithm; beyond
-/// [`SOURCES_MAX`] the others have one together.
+/// A per-sender rate limiter that uses the generic cell rate algorithm (GCRA). It tracks up to
+/// [`SOURCES_MAX`] senders that were active in the last second. All further senders share one
+/// quota.
 #[derive(Clone, Debug)]
 pub struct Rates<K> {
-    /// Time that one request uses of it.
+    /// The emission interval: how much of the quota one request uses.
     cost: Duration,
-    /// Until when each has used its share.
+    /// The time at which each sender's quota is fully replenished.
     used_until: HashMap<K, Instant>,
-    /// When those that are silent were forgotten last.
+    /// When idle senders were last removed.
     swept: Instant,
     others: Instant,
 }
 
 impl<K: Eq + Hash> Rates<K> {
-    /// `per_second` is at least 1.
+    /// Creates a limiter. `per_second` must be at least 1.
     pub fn new(per_second: u32) -> Self {
         let cost = BURST / per_second;
         Self { cost, used_until: HashMap::new(), swept: Instant::ZERO, others: Instant::ZERO }
     }
 
-    /// Whether `from` has used its share up; nothing is counted.
+    /// Returns whether `from` has exhausted its quota, without counting a request.
     pub fn is_spent(&self, now: Instant, from: &K) -> bool {
         *self.used_until.get(from).unwrap_or(&self.others) + self.cost > now + BURST
     }
 
-    /// Whether a request of `from` may be taken now; if so, it is counted.
+    /// Returns whether a request from `from` is within its quota, and if so counts it.
     pub fn admit(&mut self, now: Instant, from: K) -> bool {
-        // A flood from ever new addresses must not cost a look at all of them each time.
+        // Throttle the sweep, so that a flood from new addresses does not cause a full scan per
+        // request.
         if self.used_until.len() >= SOURCES_MAX && now.saturating_since(self.swept) >= BURST / 10 {
             self.used_until.retain(|_, until| *until > now);
             self.swept = now;

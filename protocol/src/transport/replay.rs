@@ -9,17 +9,18 @@ use std::collections::{HashMap, VecDeque};
 use crate::limits::{REPLAY_SENDERS_MAX, REPLAY_WINDOW};
 use crate::wire::datagram::Sender;
 
-/// A window for each generation of each sender. Only authentic datagrams make one.
+/// A replay window for each generation of each sender. Only authenticated datagrams create a
+/// window.
 #[derive(Debug, Default)]
 pub(super) struct ReplayWindows {
-    /// Of those heard since the last turnover, at most [`REPLAY_SENDERS_MAX`].
+    /// The windows used since the last rotation, at most [`REPLAY_SENDERS_MAX`].
     recent: HashMap<Sender, Window>,
-    /// Of those heard before it, and not since; they are forgotten at the next.
+    /// The windows not used since the last rotation. The next rotation drops them.
     earlier: HashMap<Sender, Window>,
 }
 
 impl ReplayWindows {
-    /// Notes a datagram; returns whether it is new.
+    /// Records a datagram, and returns whether it is new.
     pub(super) fn admit(&mut self, from: &Sender, sequence: u64) -> bool {
         if let Some(window) = self.recent.get_mut(from) {
             return window.admit(sequence);
@@ -32,7 +33,7 @@ impl ReplayWindows {
     }
 }
 
-/// In ascending order.
+/// The highest sequence numbers received, in ascending order.
 #[derive(Debug, Default)]
 struct Window(VecDeque<u64>);
 

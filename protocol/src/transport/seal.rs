@@ -21,7 +21,7 @@ use crate::limits::{DATAGRAM_HEADER_BYTES, SEAL_BYTES};
 use crate::transport::keyring::{Key, Keyring};
 use crate::wire::datagram::{self, Addressee, DatagramError, Label};
 
-/// The random part of a nonce: from the operating system, for each datagram.
+/// The random part of a nonce, drawn from the OS for each datagram.
 pub type Nonce = [u8; NONCE_BYTES];
 
 const NONCE_BYTES: usize = 16;
@@ -30,20 +30,20 @@ const TAG_BYTES: usize = 16;
 
 const _: () = assert!(SEAL_BYTES == NONCE_BYTES + 2 * NUMBER_BYTES + TAG_BYTES);
 
-/// What a sealed datagram held.
+/// The contents of a decrypted datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Opened<'a> {
-    /// The key that it was sealed with.
+    /// The key that the datagram was encrypted with.
     pub key: KeyId,
-    /// Its number among all that its sender's process has sealed.
+    /// The datagram's sequence number within the sender's process.
     pub sequence: u64,
-    /// The generation that its sender took the receiver to be of.
+    /// The receiver's generation, as known to the sender.
     pub for_generation: Generation,
     /// The encoded message.
     pub message: &'a [u8],
 }
 
-/// Seals `message` for `to`. The result has [`SEAL_BYTES`] more than the same in the clear.
+/// Encrypts `message` for `to`. The result is [`SEAL_BYTES`] longer than the unencrypted datagram.
 pub fn seal(
     key: &Key,
     label: impl Into<Label>,
@@ -64,11 +64,12 @@ pub fn seal(
     bytes
 }
 
-/// Opens, in place, a datagram that was sealed for the node called `me`. What is not authentic costs one try for each
-/// key that its header may stand for.
+/// Decrypts, in place, a datagram addressed to the node `me`. A forged datagram costs one attempt
+/// for each key that matches its header.
 ///
 /// # Errors
-/// [`DatagramError`]; `bytes` are unchanged.
+/// Returns a [`DatagramError`] if the header is invalid, the key is unknown or authentication
+/// fails. `bytes` is then unchanged.
 pub fn open<'a>(
     keyring: &Keyring,
     label: impl Into<Label>,
@@ -83,7 +84,7 @@ pub fn open<'a>(
         let (nonce, rest) = { rest }.split_first_chunk_mut()?;
         let (key, opened) = keys.find_map(|key| {
             let (cipher, nonce) = cipher(key, nonce, header);
-            // A try that fails wipes what it was given.
+            // Work on a copy, because a failed attempt wipes its input.
             let mut copy = rest.to_vec();
             cipher.open_in_place(nonce, associated(header, me), &mut copy).ok()?;
             Some((key, copy))
@@ -98,9 +99,11 @@ pub fn open<'a>(
     opened().ok_or(DatagramError::Unauthentic)
 }
 
-/// XChaCha20-Poly1305 by section 2 of the draft: the first 16 bytes of the nonce make a key for this datagram, and the
-/// rest is the nonce of ChaCha20-Poly1305. `ring` has only the latter, but takes less than a third of the time of the
-/// `chacha20poly1305` crate, which has both; the test below holds one against the other.
+/// Constructs XChaCha20-Poly1305 as in section 2 of the draft: the first 16 bytes of the nonce
+/// derive a subkey, and the rest is the ChaCha20-Poly1305 nonce.
+///
+/// `ring` implements only ChaCha20-Poly1305, but is over three times as fast as the
+/// `chacha20poly1305` crate, which has both. A test checks that the two agree.
 fn cipher(key: &Key, random: &Nonce, header: &[u8]) -> (LessSafeKey, aead::Nonce) {
     let subkey = hchacha::<R20>(key.of_datagrams().into(), random.into());
     let subkey = UnboundKey::new(&CHACHA20_POLY1305, &subkey).expect("both keys have 32 bytes");
@@ -113,7 +116,8 @@ fn associated(header: &[u8], receiver: &NodeId) -> Aad<Vec<u8>> {
     Aad::from([header, receiver.as_str().as_bytes()].concat())
 }
 
-/// 48 bits, big-endian, saturating: 89 years of 100,000 datagrams a second, and any generation that a node takes.
+/// Encodes a number in 48 bits, big-endian and saturating. That covers 89 years at 100,000
+/// datagrams per second, and every generation that a node can have.
 fn to_number(number: u64) -> [u8; NUMBER_BYTES] {
     let [_, _, low @ ..] = number.min((1 << 48) - 1).to_be_bytes();
     low

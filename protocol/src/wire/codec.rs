@@ -16,11 +16,11 @@ use std::marker::PhantomData;
 use serde::de::{DeserializeOwned, Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Why bytes are not the message that they should be.
+/// The error returned when a message cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The bytes are no such message.
+    /// The bytes are not a valid message of the expected type.
     #[error("malformed message: {0}")]
     Malformed(String),
     /// Bytes follow the message.
@@ -28,19 +28,19 @@ pub enum DecodeError {
     Trailing(usize),
 }
 
-/// The bytes of `message`.
+/// Encodes `message`.
 ///
 /// # Panics
-/// Never for the message types of this crate: all are plain data.
+/// Panics if serialization fails, which cannot happen for this crate's plain-data messages.
 pub fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(message, bincode::config::standard())
         .expect("messages of this crate are plain data")
 }
 
-/// How many bytes [`encode`] would give.
+/// Returns the length that [`encode`] would produce.
 ///
 /// # Panics
-/// As [`encode`].
+/// Panics in the same cases as [`encode`].
 pub fn encoded_len<T: Serialize>(message: &T) -> usize {
     let mut size = bincode::enc::write::SizeWriter::default();
     bincode::serde::encode_into_writer(message, &mut size, bincode::config::standard())
@@ -48,10 +48,10 @@ pub fn encoded_len<T: Serialize>(message: &T) -> usize {
     size.bytes_written
 }
 
-/// The message in `bytes`, whose parts may claim `LIMIT` bytes of memory together.
+/// Decodes a message, whose parts may use at most `LIMIT` bytes of memory in total.
 ///
 /// # Errors
-/// [`DecodeError`] when `bytes` are anything but exactly one message.
+/// Returns a [`DecodeError`] unless `bytes` is exactly one valid message.
 pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (message, used) = decode_first::<T, LIMIT>(bytes)?;
     if used < bytes.len() {
@@ -60,7 +60,7 @@ pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T
     Ok(message)
 }
 
-/// The value that `bytes` begin with, and how many of them it has.
+/// Decodes the first value in `bytes`, and returns it with the number of bytes consumed.
 pub(crate) fn decode_first<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &[u8],
 ) -> Result<(T, usize), DecodeError> {
@@ -69,8 +69,9 @@ pub(crate) fn decode_first<T: DeserializeOwned, const LIMIT: usize>(
         .map_err(|e| DecodeError::Malformed(e.to_string()))
 }
 
-/// Reads a list of at most `MAX` elements, for `#[serde(deserialize_with)]`: one that announces more
-/// is refused before any is read, and memory grows only with elements that are there.
+/// Deserializes a list of at most `MAX` elements, for `#[serde(deserialize_with)]`. A longer
+/// declared length is rejected up front, and memory is allocated only for elements that are
+/// present.
 pub(crate) fn bounded<'de, const MAX: usize, T, D>(d: D) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,

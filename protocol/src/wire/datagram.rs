@@ -28,10 +28,10 @@ use crate::wire::version::{VersionGap, WireVersion};
 
 /// The first two bytes of everything that meshwork sends: "mw".
 pub const MAGIC: u16 = 0x6d77;
-/// Stands in the place of a key's id where nothing is sealed.
+/// The key id byte of an unencrypted message.
 pub const CLEAR: u8 = 0;
 
-/// The mesh that a datagram belongs to: a hash of what its nodes have in common.
+/// Identifies the mesh that a datagram belongs to. It is a hash of the [`MeshIdentity`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MeshId(pub u32);
@@ -49,17 +49,17 @@ impl From<MeshId> for Label {
     }
 }
 
-/// What the nodes of a mesh have in common. Nodes that differ in any of it take no word from each
-/// other: a greeting says what it is that differs, a datagram is dropped.
+/// The settings that all nodes of a mesh must share. If any differs between two nodes, their
+/// handshake reports the difference, and their datagrams are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MeshIdentity {
     /// The low half of a hash of the mesh's name.
     name: u32,
-    /// Where they keep jobs and leases.
+    /// The store that holds the mesh's jobs and leases.
     store: StoreId,
-    /// Points of each of them on the hash ring.
+    /// The number of points per node on the hash ring.
     virtual_nodes: u32,
-    /// How long their leases last, in milliseconds.
+    /// The lease term, in milliseconds.
     lease_ms: u32,
     /// The only part that may differ between nodes. It travels in the prefix of a handshake.
     #[serde(skip)]
@@ -67,13 +67,13 @@ pub struct MeshIdentity {
 }
 
 impl MeshIdentity {
-    /// The mesh called `name`, over `store`, of nodes with this number of points on the hash ring.
+    /// Creates the identity of the mesh called `name`, with the default lease term.
     pub fn new(name: &str, store: StoreId, virtual_nodes: u32) -> Self {
         let (name, version) = (low(xxh3_64(name.as_bytes())), WireVersion::default());
         Self { name, store, virtual_nodes, lease_ms: 15_000, version }
     }
 
-    /// The same of nodes whose leases last this long, where that is not 15 seconds.
+    /// Sets the lease term, which defaults to 15 seconds.
     #[must_use]
     pub fn with_lease_term(self, term: Duration) -> Self {
         Self { lease_ms: u32::try_from(term.as_millis()).unwrap_or(u32::MAX), ..self }
@@ -90,7 +90,7 @@ impl MeshIdentity {
         Label { mesh: self.mark(), version: self.version }
     }
 
-    /// What its datagrams are marked with.
+    /// Returns the id that the mesh's datagrams carry.
     pub fn mark(&self) -> MeshId {
         let mut bytes = [0; 20];
         bytes[..4].copy_from_slice(&self.name.to_be_bytes());
@@ -100,7 +100,7 @@ impl MeshIdentity {
         MeshId(low(xxh3_64(&bytes)))
     }
 
-    /// What differs in a peer's, if anything does.
+    /// Returns the first setting in which `peer` differs, if any.
     pub(crate) fn difference(&self, peer: &Self) -> Option<Difference> {
         if peer.name != self.name {
             Some(Difference::Name)
@@ -120,26 +120,26 @@ fn low(hash: u64) -> u32 {
     (hash & u64::from(u32::MAX)) as u32
 }
 
-/// In what a peer is of another mesh.
+/// The setting in which a peer's mesh differs from this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "named in the messages")]
 pub enum Difference {
-    /// Its name.
+    /// The mesh names differ.
     #[error("the peer's mesh has another name: set the same mesh_name on all nodes of a mesh")]
     Name,
-    /// Its store.
+    /// The stores differ.
     #[error(
         "the peer keeps its jobs in another store ({theirs}; this node: {ours}): all nodes of a \
          mesh must share one store, such as the same SQLite file"
     )]
     Store { ours: StoreId, theirs: StoreId },
-    /// A setting of its hash ring.
+    /// The numbers of virtual nodes differ.
     #[error(
         "virtual_nodes is {theirs} on the peer but {ours} on this node: set the same value on all nodes, \
          or they would disagree about which node owns a key"
     )]
     VirtualNodes { ours: u32, theirs: u32 },
-    /// A setting of its leases.
+    /// The lease terms differ.
     #[error(
         "lease_term is {theirs} ms on the peer but {ours} ms on this node: set the same value on \
          all nodes, or the node with the shorter term would treat the other as dead and run its \
@@ -148,12 +148,12 @@ pub enum Difference {
     LeaseTerm { ours: u32, theirs: u32 },
 }
 
-/// Who sent a message.
+/// The sender of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Sender {
     /// The node.
     pub node: NodeId,
-    /// Its generation.
+    /// The node's generation.
     pub generation: Generation,
 }
 
@@ -170,78 +170,79 @@ pub struct Addressee {
 /// A datagram between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Datagram {
-    /// Who sent it.
+    /// The sender.
     pub from: Sender,
-    /// What it is about.
+    /// The main message.
     pub body: Body,
-    /// News of members, most urgent first.
+    /// Piggybacked membership updates, most urgent first.
     #[serde(deserialize_with = "codec::bounded::<DATAGRAM_ITEMS_MAX, _, _>")]
     pub updates: Vec<Member>,
-    /// Loads, the sender's own first.
+    /// Piggybacked load reports, starting with the sender's own.
     #[serde(deserialize_with = "codec::bounded::<DATAGRAM_ITEMS_MAX, _, _>")]
     pub loads: Vec<LoadReport>,
 }
 
-/// What a datagram is about.
+/// The main message of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Body {
-    /// Are you there? Only `to` answers: an address may have a new tenant.
+    /// A liveness probe. Only the node `to` answers, because another node may have taken over the
+    /// address.
     Ping {
-        /// Repeated in the answer.
+        /// The sequence number, which the reply repeats.
         seq: u32,
-        /// Who is meant.
+        /// The node being probed.
         to: NodeId,
     },
-    /// I am.
+    /// The reply to a ping.
     Ack {
-        /// Of the ping.
+        /// The ping's sequence number.
         seq: u32,
     },
-    /// To the node that asked for an indirect probe: no answer so far.
+    /// Notifies the requester of an indirect probe that the target has not answered yet.
     Nack {
-        /// Of the request.
+        /// The request's sequence number.
         seq: u32,
     },
-    /// Please ping `target` for me.
+    /// A request to ping `target` on the sender's behalf.
     PingReq {
-        /// Repeated in the answer.
+        /// The sequence number, which the reply repeats.
         seq: u32,
         /// The member to ping.
         target: NodeId,
-        /// Its address.
+        /// The target's address.
         addr: SocketAddr,
     },
     /// The answer of `target` to an indirect probe, relayed.
     AckRelay {
-        /// Of the request.
+        /// The request's sequence number.
         seq: u32,
-        /// Who answered.
+        /// The node that answered.
         target: Sender,
     },
-    /// I leave, and shall not be missed. My record is among the updates.
+    /// Announces that the sender is leaving the mesh. Its record is among the updates.
     Leave,
-    /// The store has jobs for you.
+    /// The store has jobs for the receiver.
     Nudge {
         /// The highest priority of these jobs.
         priority: i16,
         /// Time until the first of them is due, in milliseconds; rounded up.
         due_in_ms: u32,
     },
-    /// You asked for work when I had none; now I have.
+    /// The sender had no jobs at the receiver's last steal request, but has some now.
     SurplusHint {
-        /// How many jobs I could give.
+        /// The number of jobs that can be stolen.
         stealable: u32,
     },
-    /// These jobs, which you accepted, have ended; the store has their outcomes.
+    /// Jobs that the receiver accepted have finished. Their outcomes are in the store.
     Finished {
-        /// At most [`FINISHED_IDS_MAX`].
+        /// The ids of the jobs, at most [`FINISHED_IDS_MAX`].
         #[serde(deserialize_with = "codec::bounded::<FINISHED_IDS_MAX, _, _>")]
         jobs: Vec<JobId>,
     },
-    /// Somebody has cancelled a job that you run; the store says which.
+    /// A job that runs on the receiver was cancelled. The store records which one.
     Cancelled,
-    /// See the updates. Nobody answers.
+    /// Carries only gossip, and gets no reply.
     Updates,
     /// A request for failure rates, or its answer. Older nodes drop it.
     Survey(Survey),
@@ -249,40 +250,40 @@ pub enum Body {
     Unlinked(LinkReport),
 }
 
-/// Why bytes are not a datagram for this node.
+/// The reason why an incoming datagram was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DatagramError {
-    /// It is not meshwork's.
+    /// The bytes are not a meshwork datagram.
     #[error("not a meshwork datagram")]
     Foreign,
-    /// Its wire version is incompatible.
+    /// The sender's wire version is incompatible.
     #[error(transparent)]
     Version(#[from] VersionGap),
-    /// It is sealed with a key that this node does not have.
+    /// The datagram is encrypted with a key that this node does not have.
     #[error(
         "the datagram is encrypted with a key that this node does not have (key id starts with \
          {0:02x})"
     )]
     Key(u8),
-    /// It is in the clear, and this node requires encryption.
+    /// The datagram is unencrypted, and this node requires encryption.
     #[error("the datagram is unencrypted, but this node requires encryption")]
     NotSealed,
-    /// Its seal does not hold.
+    /// The datagram failed authentication.
     #[error(
         "the datagram failed authentication: it is forged, damaged, or encrypted for another node"
     )]
     Unauthentic,
-    /// It has arrived before, is too old to tell, or is for an earlier process of this node.
+    /// The datagram is a duplicate, is too old to check, or is for an earlier process of this node.
     #[error(
         "the datagram was dropped as a possible replay: it was already received, is too old to \
          check, or was sent before this node restarted"
     )]
     Replayed,
-    /// Its sender has sent too many.
+    /// The sender has exceeded its rate limit.
     #[error("the sender has exceeded its rate limit")]
     OverRate,
-    /// It belongs to another mesh.
+    /// The datagram belongs to another mesh.
     #[error("the datagram belongs to another mesh")]
     OtherMesh,
     /// The message does not decode.
@@ -290,7 +291,7 @@ pub enum DatagramError {
     Decode(#[from] DecodeError),
 }
 
-/// How every datagram, and every greeting, begins.
+/// Returns the prefix that starts every datagram and handshake.
 pub(crate) fn prefix(version: WireVersion, key: Option<KeyId>) -> [u8; 4] {
     let [high, low] = MAGIC.to_be_bytes();
     [high, low, version.byte(), key.map_or(CLEAR, KeyId::byte)]
@@ -322,20 +323,21 @@ pub(crate) fn split_header(
     Ok((version, header[3], rest))
 }
 
-/// The datagram of a message that is not sealed.
+/// Builds an unencrypted datagram from an encoded message.
 ///
 /// # Panics
-/// When the whole would exceed [`DATAGRAM_BYTES_MAX`]: a [`Writer`] never makes such a message.
+/// Panics if the result exceeds [`DATAGRAM_BYTES_MAX`], which cannot happen for a message from a
+/// [`Writer`].
 pub fn to_clear(label: impl Into<Label>, message: &[u8]) -> Vec<u8> {
     let bytes = [&header(None, label.into()), message].concat();
     assert!(bytes.len() <= DATAGRAM_BYTES_MAX, "a datagram of {} bytes", bytes.len());
     bytes
 }
 
-/// Checks the header of a datagram that is not sealed, and decodes its message.
+/// Checks the header of an unencrypted datagram, and decodes its message.
 ///
 /// # Errors
-/// [`DatagramError`]; the bytes are then to be dropped.
+/// Returns a [`DatagramError`] if the datagram is invalid and must be dropped.
 pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError> {
     match split_header(mesh.into(), bytes)? {
         (version, CLEAR, message) => decode(version, message),
@@ -346,12 +348,12 @@ pub fn from_clear(mesh: MeshId, bytes: &[u8]) -> Result<Datagram, DatagramError>
 /// Decodes a message from the [`Writer`] of a node with this wire version.
 ///
 /// # Errors
-/// [`DatagramError::Decode`].
+/// Returns [`DatagramError::Decode`] if the message is malformed.
 pub fn decode(version: WireVersion, message: &[u8]) -> Result<Datagram, DatagramError> {
     Ok(version.decode::<Datagram, DATAGRAM_DECODE_BYTES_MAX>(message)?)
 }
 
-/// Decodes no more of a message than who sent it.
+/// Decodes only the sender of a message.
 pub(crate) fn sender_of(message: &[u8]) -> Result<Sender, DatagramError> {
     Ok(codec::decode_first::<Sender, DATAGRAM_DECODE_BYTES_MAX>(message)?.0)
 }
@@ -364,18 +366,20 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A datagram with its body and nothing else yet.
+    /// Starts a datagram that contains only its body.
     ///
     /// # Panics
-    /// When the body alone exceeds the budget, which no body within its documented bounds does.
+    /// Panics if the body alone exceeds the size limit, which is impossible within its documented
+    /// bounds.
     pub fn new(from: Sender, body: Body) -> Self {
         let datagram = Datagram { from, body, updates: Vec::new(), loads: Vec::new() };
-        // Fewer than 251 items fit, so the counts keep the byte that each has now.
+        // Fewer than 251 items fit, so each list's length prefix stays one byte long.
         let left = DATAGRAM_BODY_BYTES_MAX.checked_sub(codec::encoded_len(&datagram));
         Self { datagram, left: left.expect("a body fits a datagram") }
     }
 
-    /// Adds news of a member, if it fits; returns whether it did. The tags of one that is not alive are left out.
+    /// Adds a member's record, or returns `false` if it does not fit. Tags are omitted unless the
+    /// member is alive.
     pub fn update(&mut self, member: &Member) -> bool {
         let told = member.as_told();
         let fits = self.take(codec::encoded_len(&*told));
@@ -385,7 +389,7 @@ impl Writer {
         fits
     }
 
-    /// Adds a load, if it fits; returns whether it did.
+    /// Adds a load report, or returns `false` if it does not fit.
     pub fn load(&mut self, report: &LoadReport) -> bool {
         let fits = self.take(codec::encoded_len(report));
         if fits {
@@ -404,12 +408,12 @@ impl Writer {
         }
     }
 
-    /// Bytes still free.
+    /// Returns the number of bytes still free.
     pub fn left(&self) -> usize {
         self.left
     }
 
-    /// The encoded message, at most [`DATAGRAM_BODY_BYTES_MAX`] bytes.
+    /// Returns the encoded message, of at most [`DATAGRAM_BODY_BYTES_MAX`] bytes.
     pub fn finish(self) -> Vec<u8> {
         let bytes = codec::encode(&self.datagram);
         debug_assert!(bytes.len() <= DATAGRAM_BODY_BYTES_MAX);

@@ -37,7 +37,8 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(digit).collect()
 }
 
-/// `message` has these bytes, and these bytes are `message`. Blanks in `bytes` part its fields.
+/// Asserts that `message` encodes to the hex string `bytes` and decodes from it. Spaces in `bytes`
+/// separate fields.
 #[track_caller]
 fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T, bytes: &str) {
     let bytes = bytes.replace(' ', "");
@@ -157,7 +158,8 @@ fn every_body_of_a_datagram() {
         (Body::Unlinked(LinkReport::Unreachable), "0c 00"),
     ];
     for (number, (body, bytes)) in bodies.into_iter().enumerate() {
-        // A new variant does not compile here until it has its bytes above.
+        // This exhaustive match fails to compile for a new variant, as a reminder to add its bytes
+        // above.
         let place = match body {
             Body::Ping { .. } => 0,
             Body::Ack { .. } => 1,

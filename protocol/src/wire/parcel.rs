@@ -40,8 +40,9 @@ pub struct Piece {
 /// A frame from the node that has accepted the stream, sent at regular intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The number of [`ParcelFrame`]s that it has read.
+    /// The number of [`ParcelFrame`]s that the accepting node has read.
     pub frames: u64,
-    /// Whether it may have lost payloads for the opposite direction since the previous receipt.
+    /// Whether the accepting node may have lost payloads for the opposite direction since the
+    /// previous receipt.
     pub has_lost: bool,
 }

@@ -21,59 +21,62 @@ use crate::wire::codec::{self, DecodeError};
 use crate::wire::datagram::{Difference, MeshIdentity, Sender};
 use crate::wire::version::VersionGap;
 
-/// Bytes of the length before each frame.
+/// The size of a frame's length prefix.
 pub const FRAME_HEADER_BYTES: usize = 4;
 
-/// What is asked of a peer's gossip port by stream.
+/// A TCP request to a peer's gossip port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Admit me.
+    /// Requests admission to the mesh.
     Join {
         /// The newcomer's record.
         me: Member,
     },
-    /// Give me your table, unless it is as mine.
+    /// Requests the peer's member table, unless its digest matches.
     Sync {
-        /// The [digest](crate::membership::Members::digest) of the asker's table.
+        /// The [digest](crate::membership::Members::digest) of the requester's table.
         digest: u64,
     },
-    /// Take these records: your table lacked them.
+    /// Sends records that the peer's table lacks.
     Tell {
         /// The records.
         members: Vec<Member>,
     },
-    /// Are you there?
+    /// Checks that the peer is alive.
     Ping,
 }
 
 impl Request {
-    /// The answer, where the handshake has given it already: it shows who is there, a round trip sooner than a frame
-    /// could. Nothing is sent back to such a request.
+    /// Returns the response, if the handshake already implies it.
+    ///
+    /// The handshake identifies the peer one round trip sooner than a frame could, so a ping gets
+    /// no response frame.
     pub fn answer_of_handshake(&self) -> Option<Response> {
         (*self == Self::Ping).then_some(Response::Pong)
     }
 }
 
-/// The answer to an [`Request`]. Who answers is in the stream's greeting.
+/// The response to a [`Request`]. The stream's handshake identifies the responder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// To a join, and to a sync of somebody whose table differs.
+    /// The response to a join, or to a sync whose digest differs.
     State {
-        /// The answerer's table.
+        /// The responder's member table.
         members: Vec<Member>,
-        /// The highest generation that the answerer knows for the asker's id, tombstones included.
+        /// The highest generation that the responder knows for the requester's id, including
+        /// tombstones.
         highest: Option<Generation>,
     },
-    /// To a join: a live node has this id.
+    /// Rejects a join, because a live node has the same id.
     Refused {
-        /// Where it answered.
+        /// The address of that node.
         holder: SocketAddr,
     },
-    /// To a ping: I am there. To a sync: my table is as yours. To records: I have them.
+    /// Acknowledges a ping, a sync whose digest matches, or a batch of records.
     Pong,
 }
 
-/// Why a stream is broken. It is then closed.
+/// A protocol error, after which the stream is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
@@ -89,59 +92,59 @@ pub enum StreamError {
     /// The other side is of another mesh.
     #[error(transparent)]
     OtherMesh(#[from] Difference),
-    /// The other side says that it does not have the key that this node sends with.
+    /// The peer reports that it does not have this node's sending key.
     #[error(
         "the peer does not have key {0}, which this node sends with: give both nodes the same \
          keys (`meshwork status` shows the key ids)"
     )]
     KeyRefused(KeyId),
-    /// The other side says that it takes nothing in the clear.
+    /// The peer reports that it requires encryption.
     #[error(
         "the peer requires encryption, but this node sends unencrypted: set key_file on this node \
          to the mesh's key file"
     )]
     KeyRequired,
-    /// The other side has a key of this node, and sends with another one.
+    /// The peer accepts this node's key, but sends with a key that this node lacks.
     #[error(
         "the peer sends with key {0}, which this node does not have: give this node the mesh's \
          current keys"
     )]
     KeyMissing(KeyId),
-    /// No key of this node opens what the other side began with.
+    /// None of this node's keys decrypts the peer's opening message.
     #[error(
         "the peer sends with a key that this node does not have (key id starts with {0:02x}): \
          give both nodes the same keys"
     )]
     KeyUnknown(u8),
-    /// The other side sends in the clear.
+    /// The peer sends unencrypted, but this node requires encryption.
     #[error(
         "the peer sends unencrypted, but this node requires encryption: give the peer the mesh's \
          key file"
     )]
     NotSealed,
-    /// The seal of a frame does not hold.
+    /// A frame failed authentication.
     #[error("a frame failed authentication: it is forged, damaged or replayed")]
     Unauthentic,
     /// A frame does not decode.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A frame decodes but has no place here.
+    /// A well-formed frame is not valid at this point of the protocol.
     #[error("unexpected message: {0}")]
     Unexpected(&'static str),
 }
 
-/// What each side says of itself in the handshake.
+/// The identity that each side sends in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Its mesh.
+    /// The sender's mesh.
     pub mesh: MeshIdentity,
-    /// Who speaks.
+    /// The sender.
     pub from: Sender,
-    /// The key of its datagrams; `None`: they are in the clear.
+    /// The key that encrypts the sender's datagrams, or `None` if they are unencrypted.
     pub sends_with: Option<KeyId>,
 }
 
-/// A frame on the gossip port, after the greeting.
+/// A frame on the gossip port, after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GossipFrame {
@@ -151,7 +154,7 @@ pub enum GossipFrame {
     Tell,
     /// A part of a member table.
     Chunk {
-        /// At most [`STATE_CHUNK_MEMBERS_MAX`].
+        /// The records, at most [`STATE_CHUNK_MEMBERS_MAX`].
         #[serde(deserialize_with = "codec::bounded::<STATE_CHUNK_MEMBERS_MAX, _, _>")]
         members: Vec<Member>,
         /// Whether no other chunk follows.
@@ -159,43 +162,45 @@ pub enum GossipFrame {
     },
     /// Ends a table sent as an answer.
     End {
-        /// The highest generation known for the asker's id.
+        /// The highest generation known for the requester's id.
         highest: Option<Generation>,
     },
     /// The newcomer is not admitted: a live node has its id.
     Refused {
-        /// Where that node answers.
+        /// The address of that node.
         holder: SocketAddr,
     },
-    /// I only wanted to know who is there, and your greeting has said it. Nobody answers.
+    /// A liveness check. It gets no response, because the handshake has already identified the
+    /// peer.
     Ping,
-    /// There is nothing to tell.
+    /// An empty acknowledgement.
     Pong,
-    /// Is this the digest of your table?
+    /// Requests the peer's member table, unless its digest matches.
     Sync {
-        /// Of the asker's.
+        /// The digest of the requester's table.
         digest: u64,
     },
 }
 
-/// A frame on the steal port, after the greeting.
+/// A frame on the steal port, after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum StealFrame {
-    /// Give me up to `max` jobs.
+    /// A thief's request for up to `max` jobs.
     Request {
         /// Counts the thief's requests on this connection; repeated in the answer.
         seq: u32,
-        /// The thief's room.
+        /// The number of jobs that the thief has space for.
         max: u32,
-        /// How busy the thief is: the victim gives what evens the two out.
+        /// The thief's load. The victim offers enough jobs to balance the two nodes.
         load: Load,
     },
-    /// These jobs are yours if you transfer them in the store before the offer expires.
+    /// The victim's offer. The thief gets the jobs that it transfers in the store before the offer
+    /// expires.
     Offer(Offer),
-    /// I transferred these; the others are yours again.
+    /// The thief's report of the jobs that it transferred. The victim keeps the rest.
     Settle {
-        /// Which offer.
+        /// The id of the offer.
         offer: u64,
         /// The jobs that the thief got, at most [`STEAL_BATCH_MAX`].
         #[serde(deserialize_with = "codec::bounded::<STEAL_BATCH_MAX, _, _>")]
@@ -208,13 +213,13 @@ pub enum StealFrame {
 /// A victim's answer to a request; an empty one makes the victim a lifeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Of the request.
+    /// The request's sequence number.
     pub seq: u32,
-    /// Names the offer in the settlement; unique for the victim's generation.
+    /// The offer's id, which the settlement repeats. It is unique within the victim's generation.
     pub offer: u64,
-    /// How long it stands, in milliseconds from its sending.
+    /// How long the offer is valid after it is sent, in milliseconds.
     pub expires_ms: u32,
-    /// What is offered, at most [`STEAL_BATCH_MAX`].
+    /// The offered jobs, at most [`STEAL_BATCH_MAX`].
     #[serde(deserialize_with = "codec::bounded::<STEAL_BATCH_MAX, _, _>")]
     pub jobs: Vec<OfferedJob>,
     /// The victim's load after this offer.
@@ -227,12 +232,12 @@ pub struct Offer {
 pub enum OfferedJob {
     /// The whole job.
     Whole(ClaimedJob),
-    /// Its claim; the thief reads the rest from the store.
+    /// Only the job's claim. The thief reads the rest from the store.
     Named(Claim),
 }
 
 impl OfferedJob {
-    /// The claim that is offered.
+    /// Returns the offered claim.
     pub fn claim(&self) -> Claim {
         match self {
             Self::Whole(job) => job.claim(),
@@ -241,15 +246,15 @@ impl OfferedJob {
     }
 }
 
-/// The frame of `message`: length and payload.
+/// Encodes `message` as a length-prefixed frame.
 ///
 /// # Errors
-/// [`StreamError::TooLong`] when it would exceed [`FRAME_BYTES_MAX`]; nothing is to be sent then.
+/// Returns [`StreamError::TooLong`] if the payload would exceed [`FRAME_BYTES_MAX`].
 pub fn encode_frame<T: Serialize>(message: &T) -> Result<Vec<u8>, StreamError> {
     frame(&codec::encode(message))
 }
 
-/// The frame of a payload.
+/// Prefixes a payload with its length.
 pub(crate) fn frame(payload: &[u8]) -> Result<Vec<u8>, StreamError> {
     if payload.len() > FRAME_BYTES_MAX {
         return Err(StreamError::TooLong(payload.len()));
@@ -261,24 +266,25 @@ pub(crate) fn frame(payload: &[u8]) -> Result<Vec<u8>, StreamError> {
     Ok(frame)
 }
 
-/// The length that a frame's first four bytes announce.
+/// Decodes a frame's length prefix.
 ///
 /// # Errors
-/// [`StreamError::TooLong`] before anything is allocated for it.
+/// Returns [`StreamError::TooLong`] if the length exceeds the limit, so that no memory is allocated
+/// for it.
 pub fn frame_len(header: [u8; FRAME_HEADER_BYTES]) -> Result<usize, StreamError> {
     let length = u32::from_be_bytes(header) as usize;
     if length > FRAME_BYTES_MAX { Err(StreamError::TooLong(length)) } else { Ok(length) }
 }
 
-/// The message in a frame's payload.
+/// Decodes the message in a frame's payload.
 ///
 /// # Errors
-/// [`StreamError::Decode`].
+/// Returns [`StreamError::Decode`] if the payload is malformed.
 pub fn decode_frame<T: DeserializeOwned>(payload: &[u8]) -> Result<T, StreamError> {
     Ok(codec::decode::<T, FRAME_DECODE_BYTES_MAX>(payload)?)
 }
 
-/// The frames that carry `request`, in order.
+/// Returns the frames that carry `request`, in order.
 pub fn request_frames(request: &Request) -> Vec<GossipFrame> {
     match request {
         Request::Join { me } => vec![GossipFrame::Join(me.clone())],
@@ -292,7 +298,7 @@ pub fn request_frames(request: &Request) -> Vec<GossipFrame> {
     }
 }
 
-/// The frames that carry `answer`, in order.
+/// Returns the frames that carry `answer`, in order.
 pub fn response_frames(answer: &Response) -> Vec<GossipFrame> {
     match answer {
         Response::State { members, highest } => {
@@ -316,7 +322,7 @@ fn push_chunks(frames: &mut Vec<GossipFrame>, members: &[Member]) {
     }
 }
 
-/// Puts an [`Request`] together from its frames.
+/// Reassembles a [`Request`] from its frames.
 ///
 /// After an error, and after the request is complete, every frame is refused.
 #[derive(Debug, Default)]
@@ -331,10 +337,10 @@ enum RequestState {
 }
 
 impl RequestReader {
-    /// Takes the next frame; `Some` when the request is complete.
+    /// Processes the next frame, and returns the request once it is complete.
     ///
     /// # Errors
-    /// [`StreamError`] when the frame has no place here, or the table grows past [`MEMBERS_MAX`].
+    /// Returns a [`StreamError`] if the frame is unexpected, or the table exceeds [`MEMBERS_MAX`].
     pub fn frame(&mut self, frame: GossipFrame) -> Result<Option<Request>, StreamError> {
         match (std::mem::replace(&mut self.0, RequestState::Done), frame) {
             (RequestState::Start, GossipFrame::Join(me)) => Ok(Some(Request::Join { me })),
@@ -359,7 +365,7 @@ impl RequestReader {
     }
 }
 
-/// Puts an [`Response`] together from its frames.
+/// Reassembles a [`Response`] from its frames.
 ///
 /// After an error, and after the answer is complete, every frame is refused.
 #[derive(Debug, Default)]
@@ -376,10 +382,10 @@ enum ResponseState {
 }
 
 impl ResponseReader {
-    /// Takes the next frame; `Some` when the answer is complete.
+    /// Processes the next frame, and returns the response once it is complete.
     ///
     /// # Errors
-    /// As [`RequestReader::frame`].
+    /// Returns the same errors as [`RequestReader::frame`].
     pub fn frame(&mut self, frame: GossipFrame) -> Result<Option<Response>, StreamError> {
         let table = match (std::mem::replace(&mut self.0, ResponseState::Done), frame) {
             (ResponseState::Start, GossipFrame::Refused { holder }) => {
@@ -411,7 +417,7 @@ fn extended(
     last: bool,
 ) -> Result<Vec<Member>, StreamError> {
     if members.is_empty() && !last {
-        // It would bring the end no nearer, and so never be too much.
+        // A peer could send empty chunks forever without reaching the size limit.
         return Err(StreamError::Unexpected(
             "the peer sent an empty part of its member table, but only the last part may be \
              empty",

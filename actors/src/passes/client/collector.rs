@@ -15,11 +15,11 @@ use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 use crate::runtime::guard::guarded;
 
-/// Batches after which the thread looks whether it should look at the slots themselves.
+/// The number of loop iterations between checks for whether a sweep of the slots is due.
 const BATCHES: u32 = 1_024;
 
 impl Shared {
-    /// Starts the thread, unless it runs.
+    /// Starts the collector thread, unless it is already running.
     pub(super) fn start_collector(self: &Arc<Self>) -> io::Result<()> {
         if self.has_collector.load(Relaxed) || self.has_collector.swap(true, AcqRel) {
             return Ok(());
@@ -30,12 +30,12 @@ impl Shared {
             .name(format!("pass-collector-{}", client.0))
             .spawn(move || collect_forever(&shared, &ring, client, spin))
             .map(drop)
-            // The next who needs it tries again.
+            // Let the next caller retry.
             .inspect_err(|_| self.has_collector.store(false, Release))
     }
 }
 
-/// Ends with the client.
+/// Collects completions until the client is dropped.
 fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, spin: Spin) {
     let row = ring.client(client);
     let mut spinning = AdaptiveSpin::new(spin);
@@ -60,21 +60,22 @@ fn collect_forever(weak: &Weak<Shared>, ring: &PassRing, client: ClientIndex, sp
         }
         shared.sweep_if_due();
         let seen = row.wake_word().load(Acquire);
-        // In the total order: `completions`. Who announces after this wakes it; what was announced
-        // before is seen by the look that follows.
+        // Part of the `completions` total order (`SeqCst`): a later announcement wakes this thread,
+        // and the check below sees any earlier one.
         ring.board().client_falls_asleep(row.sleeping());
         let has_news = shared.range.has_news();
         drop(shared);
         if !has_news {
             wait(row.wake_word(), seen, PASS_LOOK_EVERY);
         }
-        // The row is another client's, once this one is gone.
+        // If the client was dropped, its row may already belong to another client.
         let Some(_client) = weak.upgrade() else { return };
         row.sleeping().swap(0, AcqRel);
     }
 }
 
-/// A sink that panics has had its ends, and is told of the next.
+/// Collects completions for the sink. If the sink panics, its batch counts as delivered, and it
+/// still receives later batches.
 fn collect(shared: &Shared) {
     if let Err(reason) = guarded(|| shared.collect_routed()) {
         tracing::error!(

@@ -107,7 +107,7 @@ impl PassClient {
     /// in use.
     #[inline(always)]
     pub fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
-        // Both do the same; the first is compiled without what few passes have.
+        // Both branches behave the same. The first is compiled without the rarely used features.
         let is_plain =
             pass.args.len() <= INLINE_BYTES && pass.deadline.is_none() && pass.trace.is_none();
         if is_plain { self.0.submit(pass) } else { self.submit_any(pass) }
@@ -316,14 +316,15 @@ impl PassClient {
             tokio::pin!(news);
             news.as_mut().enable();
             if let Some(one) = self.0.take_one() {
-                // Others may be left for others that wait.
+                // More completions may remain, so wake another waiter.
                 self.0.news.notify_one();
                 return Ok(one);
             }
             if self.0.is_removed() && self.0.in_flight() == 0 {
                 return Err(SubmitError::DirectoryRemoved.into());
             }
-            // Another thread may be collecting in this moment, and leave something.
+            // Use a timeout, because another thread may be collecting right now and leave
+            // completions behind.
             let _ = actix_rt::time::timeout(PASS_LOOK_EVERY, news).await;
         }
     }
@@ -425,7 +426,8 @@ mod tests {
     use crate::passes::worker::registry::PassRegistry;
     use crate::passes::worker::thread::{WorkerOptions, WorkerThread};
 
-    /// The collector looks at what is announced. A reply that came in just before the sweep has to be told all the same.
+    /// The collector only checks announced completions. A reply that arrived just before the sweep
+    /// must still be delivered.
     #[test]
     fn a_sweep_for_adopted_replies_leaves_the_others_to_who_collects() {
         let directory = tempfile::tempdir().unwrap();

@@ -142,7 +142,7 @@ pub enum PassOutcome<'a> {
     /// In the second case, the closure may still be running.
     TimedOut,
     /// The worker process died while it ran several passes, so another of them may have been the
-    /// cause. The pass was limited to one attempt, or has started three times more than its limit.
+    /// cause. The pass was limited to one attempt, or has used three extra starts beyond its limit.
     Interrupted,
     /// The closure succeeded, but the directory's filesystem had no space for its result.
     NoSpace,

@@ -9,14 +9,14 @@ use meshwork_protocol::passes::polling::InlinePollBudget;
 
 use super::shared::{Shared, lock};
 
-/// Looks at the completions between two readings of the clock.
+/// The number of checks for completions between two clock reads.
 const LOOKS: u32 = 8;
 
 /// A poller that collects a client's replies on the calling thread. The client's collector thread
 /// takes over again when the poller is dropped.
 pub struct InlinePoller {
     shared: Arc<Shared>,
-    /// Whether that thread slept.
+    /// Whether the collector thread was asleep when this poller was created.
     slept: bool,
     found: bool,
     last: Instant,
@@ -30,12 +30,12 @@ impl InlinePoller {
         {
             return None;
         }
-        // While this one looks, nobody need be woken for it.
+        // While this poller is active, workers need not wake the collector thread.
         let sleeping = shared.host.ring().client(shared.range.client()).sleeping();
         let slept = sleeping.swap(0, SeqCst) != 0;
         let poller = Self { shared: Arc::clone(shared), slept, found: false, last: Instant::now() };
-        // A call that began before it was polled_inline is given back to the thread; one that begins
-        // later wakes it.
+        // If a call started before `polled_inline` was set, hand collection back to the collector
+        // thread. A call that starts later arranges its own wake-up.
         (shared.calls.load(SeqCst) == 0).then_some(poller)
     }
 

@@ -30,7 +30,8 @@ use crate::passes::memory::range::{Look, SlotRange};
 use crate::passes::memory::ring::PassRing;
 use crate::runtime::clock::Clock;
 
-/// Polls with a reply between two looks at the clock: one that found nothing has the time.
+/// The number of successful polls between two clock reads. An empty poll has time to spare, and
+/// always reads the clock.
 const POLLS: u32 = 64;
 
 pub(super) struct Shared {
@@ -42,31 +43,32 @@ pub(super) struct Shared {
     too_long: AtomicUsize,
     /// Replies to clients of this name that were dropped uncollected.
     pub(super) dropped: AtomicU64,
-    /// The rows of closures that were looked up, at once by every thread that submits.
+    /// A cache of each closure's index in the closure table. All submitting threads read it
+    /// concurrently.
     rows: DashMap<ClosureId, u16>,
-    /// For each slot, a [`Delivery`]. Written by the submitter, before the slot is ready; read by the
-    /// collector, after it is done.
+    /// The [`Delivery`] of each slot. The submitter writes it before the slot is READY, and the
+    /// collector reads it after the slot is DONE.
     deliveries: Box<[AtomicU8]>,
     callers: Box<[Mutex<Option<oneshot::Sender<Completion<'static>>>>]>,
     pub(super) sink: OnceLock<Sink>,
     /// Whether the collector thread was started.
     pub(super) has_collector: AtomicBool,
-    /// Ends of passes that were submitted for `poll` and taken back. Their slots are held until they
-    /// are told, so there are never more than slots.
+    /// The completions of passes that were submitted for `poll` and then withdrawn. Their slots
+    /// stay in use until delivery, so the number of slots bounds this queue.
     returned: Mutex<VecDeque<Completion<'static>>>,
     has_returned: AtomicBool,
-    /// Polls that found something, since the clock was looked at.
+    /// The number of successful polls, which determines when the clock is read.
     polls: AtomicU32,
-    /// A [`LastPoll`]. Of two who poll at once, one counts.
+    /// An encoded [`LastPoll`]. If two threads poll concurrently, one update is lost.
     last_poll: AtomicU64,
     /// The uncollected replies to a predecessor, and when each was first seen.
     adopted: Mutex<Waits>,
-    /// When the slots themselves are looked at next, in microseconds.
+    /// The time of the next sweep of the slots, in microseconds.
     next_sweep: AtomicU64,
     unserved: Mutex<Unserved>,
-    /// Whether someone has taken the collector thread's place.
+    /// Whether an inline poller has taken over from the collector thread.
     pub(super) polled_inline: AtomicBool,
-    /// Futures that await a pass, which only the collector thread serves at once.
+    /// The number of futures that await a pass. Only the collector thread serves them promptly.
     pub(super) calls: AtomicUsize,
     pub(super) inline_budget: Mutex<InlinePollBudget>,
     room_wanted: AtomicUsize,
@@ -74,17 +76,18 @@ pub(super) struct Shared {
     pub(super) news: Notify,
 }
 
-/// Where the end of a slot's pass goes.
+/// The destination of a pass's completion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Delivery {
-    /// To the next poll.
+    /// The next poll.
     Poll = 0,
-    /// To the sink.
+    /// The client's completion callback.
     Sink = 1,
-    /// To the future that called.
+    /// The future returned by `call`.
     Caller = 2,
-    /// To the next poll; if there is none for a while, nowhere: the client's predecessor submitted it.
+    /// The next poll, for a pass that the client's predecessor submitted. The completion is dropped
+    /// if no poll collects it in time.
     Adopted = 3,
 }
 
@@ -148,7 +151,7 @@ impl Shared {
 
     #[inline(always)]
     fn place(&self, slot: u32) -> usize {
-        // Their number is a power of two.
+        // The number of slots is a power of two.
         (slot & (self.slots() - 1)) as usize
     }
 
@@ -157,7 +160,7 @@ impl Shared {
         Delivery::from_byte(self.deliveries[self.place(slot)].load(Relaxed))
     }
 
-    /// Passes that were submitted and whose ends were not told yet.
+    /// Returns the number of submitted passes whose completion has not been delivered.
     #[inline]
     pub(super) fn in_flight(&self) -> u32 {
         self.slots() - self.range.room()
@@ -239,13 +242,14 @@ impl Shared {
     /// Submits a pass for the next poll.
     #[inline(always)]
     pub(super) fn submit(&self, pass: &Pass<'_>) -> Result<PassId, SubmitError> {
-        // Read before the first atomic operation, after which the compiler would read it again.
+        // Read `pass` before the first atomic operation, after which the compiler would have to
+        // reload it.
         let new = NewCall { is_polled: true, ..new_call(pass) };
         let written = self.range.write(self.reserve(pass)?, &new).map_err(SubmitError::NoSpace)?;
         Ok(self.publish(written, Delivery::Poll))
     }
 
-    /// Writes passes into as many slots: all, or none.
+    /// Writes each pass into a slot. Either all passes are written, or none is.
     pub(super) fn write_all(
         &self,
         passes: &[Pass<'_>],
@@ -261,12 +265,13 @@ impl Shared {
         self.range.write_all(slots, passes.iter().map(new_call)).map_err(SubmitError::NoSpace)
     }
 
-    /// Where the end of a prepared pass goes.
+    /// Returns the destination for the completion of a prepared pass.
     pub(super) fn routed(&self) -> Delivery {
         if self.sink.get().is_some() { Delivery::Sink } else { Delivery::Poll }
     }
 
-    /// A future awaits this pass, until what is returned is dropped.
+    /// Registers a future that awaits `pass`. It counts as waiting until the returned guard is
+    /// dropped.
     pub(super) fn expect_call(
         &self,
         pass: PassId,
@@ -341,7 +346,7 @@ impl Shared {
         }) + self.take_returned(each)
     }
 
-    /// The end of one pass that was submitted for `poll`.
+    /// Takes the completion of one pass that was submitted for `poll`.
     pub(super) fn take_one(&self) -> Option<Completion<'static>> {
         if let Some(returned) = self.pop_returned() {
             return Some(returned);
@@ -357,12 +362,12 @@ impl Shared {
         one
     }
 
-    /// Tells ends: to the sink, to the futures that called, and the others to `each`, which says
-    /// whether it takes one. How many it took.
+    /// Delivers completions to the sink and to waiting futures, and offers the others to `each`,
+    /// which returns `true` to accept one. Returns the number accepted.
     #[inline]
     fn collect(&self, look: Look, mut each: impl FnMut(Completion<'_>) -> bool) -> usize {
         let Some(mut drain) = self.range.drain() else {
-            // The thread that has it may take long, and tells of what it finds.
+            // Another thread is collecting. It may take a while, and delivers whatever it finds.
             std::thread::yield_now();
             return 0;
         };
@@ -415,7 +420,7 @@ impl Shared {
             return false;
         }
         let Some((tag, slot)) = self.range.take_back(pass) else { return false };
-        // Asked before the slot can be another pass's.
+        // Read these before the slot can be reused by another pass.
         let (delivery, caller) = (self.delivery(pass.slot), self.take_caller(pass.slot));
         let end = Completion { pass, tag, attempt: 0, outcome };
         if let Delivery::Poll | Delivery::Adopted = delivery {
@@ -447,7 +452,8 @@ impl Shared {
         }
     }
 
-    /// Tells ends to their futures and to the sink; those for `poll` stay.
+    /// Delivers completions to waiting futures and to the sink. Completions for `poll` stay in
+    /// their slots.
     pub(super) fn collect_routed(&self) {
         let mut left = 0;
         self.collect(Look::Announced, |_| {
@@ -479,7 +485,7 @@ impl Shared {
         std::iter::from_fn(|| self.pop_returned()).map(&mut each).count()
     }
 
-    /// Looks at the slots themselves, every now and then.
+    /// Scans all of the client's slots, if the periodic sweep is due.
     #[inline(always)]
     pub(super) fn sweep_if_due(&self) {
         if Clock.coarse() >= Instant::from_micros(self.next_sweep.load(Relaxed)) {
@@ -494,7 +500,8 @@ impl Shared {
         self.next_sweep.store((now + PASS_LOOK_EVERY).as_micros(), Relaxed);
         self.host.reclaim_killed();
         self.drop_adopted(now);
-        // After that: it has looked at the replies of others too, and nobody else would.
+        // This must follow `drop_adopted`, which also consumes the announcements of other replies.
+        // Those replies would otherwise be missed.
         self.range.find_unannounced();
         let waiting = self.range.waiting().map(|(pass, closure, _)| (pass, closure));
         let is_served = |closure| self.is_served(closure);
@@ -518,7 +525,7 @@ impl Shared {
 
     /// Finishes the passes that keep running past their deadline.
     fn abandon_overdue(&self) {
-        // While this is held, no other thread can collect the replies of those passes.
+        // While the drain is held, no other thread can collect the replies of the overdue passes.
         let Some(drain) = self.range.drain() else { return };
         let mut ends = Vec::new();
         for (slot, word) in self.range.overdue() {
@@ -555,7 +562,7 @@ impl Shared {
         }
     }
 
-    /// Whether a worker that is there has the closure, and is not stuck in an abandoned pass.
+    /// Returns whether a current worker has the closure and is not stuck in an abandoned pass.
     fn is_served(&self, closure: ClosureId) -> bool {
         self.has_worker(closure, |worker| {
             !self.host.ring().worker(worker).deadline().is_abandoned()
@@ -603,7 +610,8 @@ fn new_call<'a>(pass: &'a Pass<'_>) -> NewCall<'a> {
     }
 }
 
-/// Ends that were taken out of their slots: the sink is told of them, also where one who polls panics.
+/// A batch of completions taken out of their slots. It is passed to the sink on drop, even if the
+/// polling callback panics.
 struct ForSink<'s> {
     sink: Option<&'s Sink>,
     ends: Vec<Completion<'static>>,
@@ -633,7 +641,8 @@ impl Drop for Shared {
         }
         let client = self.range.client();
         self.range.release_free();
-        // What is left runs on, and stays for the next client of the name.
+        // Remaining passes keep running, and their replies are kept for the next client with the
+        // same name.
         if self.range.is_all_free() {
             self.host.clear_client(client);
         } else {
@@ -643,7 +652,7 @@ impl Drop for Shared {
     }
 }
 
-/// Takes a pass back when its caller does not wait any longer.
+/// A guard that cancels a pass when its caller stops waiting.
 pub(super) struct TakeBack<'c> {
     shared: &'c Shared,
     pass: Option<PassId>,
@@ -671,7 +680,7 @@ impl Drop for TakeBack<'_> {
     }
 }
 
-/// One who waits, and is counted for as long.
+/// A guard that counts one waiter until it is dropped.
 pub(super) struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {

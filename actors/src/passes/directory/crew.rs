@@ -2,7 +2,7 @@
 //!
 //! A busy worker reads only [`Crew::changes`] between two passes. Everything that needs its
 //! attention increments that counter: a request to stop, a queued pass that must run alone, or a
-//! change in another worker's standing.
+//! change in another worker's status.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -78,7 +78,7 @@ impl Crew {
         held.for_each(|(other, _)| wake(ring.worker(*other).wake_word()));
     }
 
-    /// Decides and records the standing of a worker that is between two passes.
+    /// Decides and records the status of a worker that is between two passes.
     pub(in crate::passes) fn decide(
         &self,
         ring: &PassRing,
@@ -104,19 +104,20 @@ impl Crew {
         standing
     }
 
-    /// Records that a worker which was not [`Standing::Free`] has claimed an exempt pass, and so
-    /// does not wait for its turn. If the hold was lifted, the next turn waits for that pass.
+    /// Records that a worker which was not [`Standing::Free`] has claimed an exempt pass, and so is
+    /// not waiting for an exclusive run. If the pause was lifted, the next exclusive run waits for
+    /// that pass.
     pub(in crate::passes) fn stand_aside(&self, worker: WorkerIndex, is_lifted: bool) {
         let standing = if is_lifted { Standing::Free } else { Standing::Held };
         self.members().standings.insert(worker, standing);
     }
 
-    /// Restarts the hold for a pass that starts to run alone.
+    /// Restarts the other workers' pause when an exclusive run starts.
     pub(in crate::passes) fn hold_for(&self, attempt: u8) {
         self.members().hold = Some(Hold { since: Clock.now(), attempt });
     }
 
-    /// Returns `true` if the held workers may claim other passes at the moment.
+    /// Returns `true` if the paused workers may claim other passes at the moment.
     pub(in crate::passes) fn is_hold_lifted(&self) -> bool {
         self.members().hold.is_some_and(|hold| hold.is_lifted(Clock.now()))
     }

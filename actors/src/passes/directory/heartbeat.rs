@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use super::host::PassHost;
 use super::process::ProcessIdentity;
 
-/// Makes the rows of this process beat in the heartbeat table.
+/// The writer of this process's counters in the heartbeat table.
 #[derive(Debug)]
 pub struct Heartbeat {
     host: Arc<PassHost>,
@@ -14,12 +14,12 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// The heartbeat of a host's rows.
+    /// Creates the heartbeat for a host's rows.
     pub fn new(host: &Arc<PassHost>) -> Self {
         Self { host: Arc::clone(host), process: host.process() }
     }
 
-    /// One beat of every row that this process holds.
+    /// Increments the heartbeat counter of every row that this process holds.
     pub fn beat(&self) {
         let ring = self.host.ring();
         if !ring.is_here() {

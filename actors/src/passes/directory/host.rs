@@ -31,7 +31,7 @@ use crate::passes::memory::rows::{Holder, WorkerRow};
 use crate::passes::memory::seat::WorkerSeat;
 use crate::runtime::clock::Clock;
 
-/// The first beat of a row: any but none.
+/// The initial value of a row's heartbeat counter. Any nonzero value would do.
 const FIRST_BEAT: u64 = 1;
 
 /// The error returned when a client or worker cannot join a pass directory.
@@ -107,7 +107,7 @@ pub struct PassHost {
     locks: Arc<LockFile>,
     process: ProcessIdentity,
     crew: Crew,
-    /// The explanation, once the pass file was found to be removed.
+    /// The error message, set once the pass file is found to be removed.
     removal: OnceLock<String>,
 }
 
@@ -223,8 +223,9 @@ impl PassHost {
 
     /// Checks whether the pass file was removed or moved, and returns the explanation if so.
     ///
-    /// The first time that it was, this stops the host's workers and reports the reason. Other
-    /// callers block until then, so that they cannot end the process before it has said why.
+    /// On first detecting the removal, this stops the host's workers and logs the reason.
+    /// Concurrent callers block meanwhile, so that they cannot exit the process before the reason
+    /// is logged.
     pub(in crate::passes) fn check_removal(&self) -> Option<&str> {
         let file = self.ring.file()?;
         if self.removal.get().is_none() && file.is_removed().unwrap_or(false) {
@@ -301,7 +302,7 @@ impl PassHost {
     fn take_row(&self, holder: &Holder) {
         self.process.write(holder);
         holder.joined_us.store(Clock.now().as_micros(), Relaxed);
-        // The next odd number: a row that changes hands never keeps its epoch.
+        // Advance to the next odd number, so that a row's epoch changes with every new holder.
         let epoch = holder.epoch.load(Relaxed);
         holder.epoch.store(epoch.wrapping_add(1 + epoch % 2), Release);
         self.ring.header().roster.fetch_add(1, AcqRel);
@@ -319,9 +320,9 @@ impl PassHost {
         let header = self.ring.header();
         header.requeued.fetch_add(recovered.requeued.len() as u64, AcqRel);
         header.poisoned.fetch_add(recovered.poisoned.len() as u64, AcqRel);
-        // A sleeper that died may have taken a wake with it, and what waits again is for anyone. Each
-        // row once: a worker that is woken and finds nothing falls asleep again, and would be woken without
-        // end.
+        // Wake all workers: the dead one may have consumed a wake-up, and any worker may run the
+        // requeued passes. Visit each row only once, because a worker that finds nothing sleeps
+        // again and would be woken forever.
         let next = Cell::new(0);
         let is_next = |sleeper: WorkerIndex| {
             let is_later = sleeper.0 >= next.get();
@@ -406,7 +407,7 @@ impl PassHost {
     #[doc(hidden)]
     pub fn leave_worker(&self, seat: WorkerSeat) {
         if self.ring.is_here() {
-            // Somebody may have woken this one for a pass that it will not take.
+            // This worker may have been woken for a pass that it will not claim, so wake another.
             let leaving = seat.index();
             self.ring.wake_up(leaving);
             self.ring.wake_worker(|other| other != leaving);
@@ -456,13 +457,14 @@ impl PassHost {
                     .lock_row(index, is_wanted)
                     .map_err(|source| JoinError::Lock { role, source })?;
                 let Some(lock) = lock else { continue };
-                // Another may have had it between the look and the lock.
+                // Another client may have used the row between the check and the lock.
                 if !is_wanted() {
                     continue;
                 }
                 self.ring.board().rehint(self.ring.range(index));
                 if choice.disowns() {
-                    // Before the row has the name: a later client of it must not adopt them.
+                    // Disown the old passes before writing the new name, so that a later client
+                    // with that name cannot adopt them.
                     self.record_loss(&row.name.read(), self.ring.owed(index));
                     self.ring.disown(index);
                 }
@@ -496,8 +498,10 @@ impl PassHost {
         losses::record(&self.ring.header().losses, name, replies as u64);
     }
 
-    /// The lock of a client's row, also where a watchdog has it in this moment: a client that passed by
-    /// would never learn how its predecessor's passes ended. `None` while the client is alive.
+    /// Locks a client's row, or returns `None` if its client is alive.
+    ///
+    /// Waits if a watchdog briefly holds the lock, because a client that skipped the row would
+    /// never receive its predecessor's replies.
     fn lock_row(
         &self,
         client: ClientIndex,
@@ -509,7 +513,8 @@ impl PassHost {
             if let Some(lock) = self.lock_client(client)? {
                 return Ok(Some(lock));
             }
-            // Its process is gone, or it has left: also within this process.
+            // The client's process has exited, or the client has left, possibly within this
+            // process.
             let is_over = || {
                 self.ring.client(client).left_us().load(Relaxed) != 0
                     || ProcessIdentity::of(holder).is_gone(&self.process)
@@ -528,7 +533,7 @@ impl PassHost {
         self.ring.layout().geometry.workers as usize + usize::from(client.0)
     }
 
-    /// Frees the row of a client of which nothing is left. With its lock.
+    /// Frees the row of a client that has no passes left. The caller must hold the row's lock.
     pub(in crate::passes) fn clear_client(&self, client: ClientIndex) {
         let row = self.ring.client(client);
         row.name.write("");
@@ -538,7 +543,8 @@ impl PassHost {
         self.ring.header().roster.fetch_add(1, AcqRel);
     }
 
-    /// Marks the row of a client that is gone and of which something is left. With its lock.
+    /// Marks the row of a departed client that still has passes. The caller must hold the row's
+    /// lock.
     pub(in crate::passes) fn mark_left(&self, client: ClientIndex) {
         let row = self.ring.client(client);
         if row.left_us().load(Relaxed) == 0 {

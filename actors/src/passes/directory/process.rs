@@ -56,7 +56,8 @@ impl ProcessIdentity {
         }
         let pid = Pid::from_raw(i32::try_from(self.pid).ok()?)?;
         let opened = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-        // The number may be another's by now: a process that has it while the descriptor is open keeps it.
+        // The PID may have been reused. Check after opening the pidfd, which keeps referring to the
+        // same process.
         (start_of(self.pid) == self.start).then_some(opened)
     }
 
@@ -128,7 +129,8 @@ fn descendants(here: &ProcessIdentity) -> impl Iterator<Item = ProcessIdentity> 
     })
 }
 
-/// Reads both values at once, so that they are of the same process even if its id is reused.
+/// Returns a process's parent id and start time. One read provides both, so they describe the same
+/// process even if its id is reused.
 fn parent_and_start(pid: u32) -> Option<(u32, u64)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The program's name is the second field and may contain anything. The parent is the fourth

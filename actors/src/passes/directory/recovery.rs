@@ -134,7 +134,7 @@ impl Rows for HostRows {
     }
 }
 
-/// One observer of a directory: the rules, and what does as they say.
+/// Monitors a directory by driving [`Recovery`] and executing its effects.
 #[derive(Debug)]
 pub struct Reclaimer {
     host: Arc<PassHost>,
@@ -142,14 +142,14 @@ pub struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// An observer that has seen nothing yet.
+    /// Creates a reclaimer that has not scanned the directory yet.
     pub fn new(host: &Arc<PassHost>, options: ReclaimerOptions) -> Self {
         let rows = HostRows(Arc::clone(host));
         let recovery = Recovery::new(rows, options.grace, options.orphans_after);
         Self { host: Arc::clone(host), driver: Driver::new(recovery) }
     }
 
-    /// The workers that were there at the last look.
+    /// Returns the workers that were present at the last scan.
     pub fn workers(&self) -> impl Iterator<Item = &WorkerSeen> {
         self.driver.machine().workers()
     }
@@ -158,11 +158,12 @@ impl Reclaimer {
         &mut self.driver
     }
 
-    /// Does all that an input asks for, in a process without actors. Adds to the report what it found.
+    /// Handles an input and executes all resulting effects, for a process without actors. Adds the
+    /// findings to `report`.
     ///
     /// # Errors
     ///
-    /// The lock file cannot be used: the first such error, after everything was tried.
+    /// Returns the first error from the lock file, after attempting every effect.
     pub fn handle(
         &mut self,
         now: Instant,
@@ -177,11 +178,11 @@ impl Reclaimer {
         all
     }
 
-    /// Does what the rules ask for, and adds to the report what it found.
+    /// Executes one effect, and adds the findings to `report`.
     ///
     /// # Errors
     ///
-    /// The lock file cannot be used.
+    /// Returns an error if the lock file cannot be used.
     pub fn carry(&self, effect: Effect<WorkerSeen>, report: &mut ReclaimReport) -> io::Result<()> {
         match effect {
             Effect::CheckFile => {}
@@ -201,11 +202,11 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Probes a worker's lock, and reclaims what it had claimed if it is dead.
+    /// Tests a worker's lock, and reclaims its passes if the worker is dead.
     ///
     /// # Errors
     ///
-    /// The lock file cannot be used.
+    /// Returns an error if the lock file cannot be used.
     pub fn probe_worker(&self, worker: WorkerIndex, report: &mut ReclaimReport) -> io::Result<()> {
         report.probed += 1;
         let Some(lock) = self.host.lock_worker(worker)? else { return Ok(()) };

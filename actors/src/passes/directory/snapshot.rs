@@ -197,8 +197,8 @@ impl PassRates {
     }
 }
 
-/// By how much the counts of rows have grown, each row given as its index, its epoch and its count.
-/// A new holder's count began at zero.
+/// Returns the total increase in the rows' counts. Each row is `(index, epoch, count)`, and a new
+/// holder's count starts at zero.
 fn grown(earlier: &[(u16, u64, u64)], later: &[(u16, u64, u64)]) -> u64 {
     let before = |index, epoch| {
         let found = earlier.iter().find(|row| row.0 == index && row.1 == epoch);
@@ -302,7 +302,7 @@ fn client_rows(
     for (index, row) in ring.clients().iter().enumerate() {
         let Some(epoch) = holder_of(&row.holder) else { continue };
         let client = ClientIndex(index as u16);
-        // A watchdog holds the lock of a client that left, for a moment.
+        // Check `left_us` first, because a watchdog may briefly hold the lock of a departed client.
         let state = match row.left_us().load(Relaxed) {
             0 if locks.is_held(client.lock_byte())? => Presence::Alive,
             0 => Presence::Dead,
@@ -325,7 +325,7 @@ fn client_rows(
     Ok(rows)
 }
 
-/// The epoch of a row that is held, or was by one who died.
+/// Returns the row's epoch if it has a holder, alive or dead.
 fn holder_of(holder: &Holder) -> Option<u64> {
     let epoch = holder.epoch.load(Acquire);
     (epoch % 2 == 1).then_some(epoch)

@@ -30,7 +30,7 @@ use super::locks::ByteLock;
 use super::map::copy;
 use super::ring::PassRing;
 
-/// Added to the length of a result that found no memory, so that no later write fits either.
+/// A flag added to a result's length when allocation fails, so that no later write fits either.
 const NO_SPACE: u64 = 1 << 62;
 
 /// The slots of a client whose lock is held, and which of them are free.
@@ -41,18 +41,18 @@ pub(super) struct OwnedSlots {
     first: u32,
     /// A bit for each slot that is free and has no token.
     free: Box<[AtomicU64]>,
-    /// The word of `free` that slots are taken from until it has none: passes that follow each other then lie beside each
-    /// other, and share the line of their completions.
+    /// The index of the word of `free` from which slots are taken until it is empty. Consecutive
+    /// passes thus get adjacent slots, whose completion bits share a cache line.
     current: AtomicUsize,
-    /// A bit for each free slot that is kept from being used.
+    /// A bit for each free slot that must not be reused yet.
     held: Box<[AtomicU64]>,
-    /// Where the last hint of each priority went.
+    /// The ring position of the last hint, for each priority.
     near: [AtomicU64; 2],
     drain: Mutex<Found>,
     _lock: ByteLock,
 }
 
-/// A free slot, to be written. Two fields, so that it is passed in registers.
+/// The token for writing a free slot. It has only two fields, so that it is passed in registers.
 #[derive(Debug)]
 pub struct FreeSlot<'r> {
     slots: &'r OwnedSlots,
@@ -68,24 +68,25 @@ pub struct WrittenSlot<'r> {
     priority: Priority,
 }
 
-/// The one who collects from a client's slots at a time.
+/// The exclusive right to collect replies from a client's slots.
 #[derive(Debug)]
 pub(super) struct Drain<'r> {
     slots: &'r OwnedSlots,
     found: MutexGuard<'r, Found>,
 }
 
-/// Room for what one round of collecting has found.
+/// Scratch space for the slots found by one round of collection.
 #[derive(Debug)]
 pub(super) struct Found {
     /// A bit for each slot.
     pub(super) bits: Vec<u64>,
-    /// The same slots, to be sorted.
+    /// The sort keys of the found slots.
     pub(super) order: Vec<u64>,
 }
 
 impl OwnedSlots {
-    /// The slots of a client whose lock this is. Those that are free can be used.
+    /// Takes ownership of the slots of the client that `lock` belongs to. The FREE slots become
+    /// available.
     pub(super) fn new(ring: Arc<PassRing>, client: ClientIndex, lock: ByteLock) -> Self {
         assert!(lock.is_of(client.lock_byte()), "the lock of another row");
         let slots = ring.range(client);
@@ -110,51 +111,51 @@ impl OwnedSlots {
         owned
     }
 
-    /// The memory.
+    /// Returns the shared memory.
     #[inline(always)]
     pub(super) fn ring(&self) -> &PassRing {
         &self.ring
     }
 
-    /// The client that they belong to.
+    /// Returns the client that owns the slots.
     #[inline(always)]
     pub(super) fn client(&self) -> ClientIndex {
         self.client
     }
 
-    /// The first of them.
+    /// Returns the index of the first slot.
     #[inline(always)]
     pub(super) fn first(&self) -> u32 {
         self.first
     }
 
-    /// Words of 64 slots.
+    /// Returns the number of bitmap words, each of which covers 64 slots.
     #[inline(always)]
     pub(super) fn words(&self) -> usize {
         self.free.len()
     }
 
-    /// Where a slot's bit is.
+    /// Returns the word index and the mask of a slot's bit.
     #[inline(always)]
     pub(super) fn place(&self, slot: u32) -> (usize, u64) {
         let index = slot - self.first;
         ((index / WORD_SLOTS) as usize, 1 << (index % WORD_SLOTS))
     }
 
-    /// For the owner of the slot's token, which it forgets.
+    /// Marks a slot as available. The caller must own the slot's token, and gives it up.
     #[cold]
     fn give_back(&self, slot: u32) {
         let (index, bit) = self.place(slot);
         self.free[index].fetch_or(bit, AcqRel);
     }
 
-    /// The token of a slot whose bit was taken.
+    /// Creates the token for a slot whose bit the caller has cleared in `free`.
     #[inline(always)]
     fn token(&self, slot: u32) -> FreeSlot<'_> {
         FreeSlot { slots: self, slot }
     }
 
-    /// A free slot; `None` while all are in use.
+    /// Reserves a free slot, or returns `None` if all are in use.
     #[inline(always)]
     pub(super) fn reserve(&self) -> Option<FreeSlot<'_>> {
         self.ring.assert_here();
@@ -162,7 +163,7 @@ impl OwnedSlots {
         Some(self.token(slot))
     }
 
-    /// Takes the bit of the first free slot of a word.
+    /// Clears the lowest set bit in one word of `free`, and returns its slot.
     #[inline(always)]
     fn take_of(&self, index: usize) -> Option<u32> {
         let without_first = |bits: u64| Some(bits & bits.checked_sub(1)?);
@@ -170,23 +171,25 @@ impl OwnedSlots {
         Some(self.first + index as u32 * WORD_SLOTS + bits.trailing_zeros())
     }
 
-    /// The same of the first word that has one: later slots get memory only when all before them are in use.
+    /// Takes a slot from the first word that has a free one, so that later slots get memory only
+    /// when all earlier ones are in use.
     #[cold]
     fn take_of_any(&self) -> Option<u32> {
         let take = |index| self.take_of(index).inspect(|_| self.current.store(index, Relaxed));
         (0..self.words()).find_map(take)
     }
 
-    /// The token of this slot, if it is free.
+    /// Takes the token of `slot`, if the slot is free.
     pub(super) fn take(&self, slot: u32) -> Option<FreeSlot<'_>> {
         let (index, bit) = self.place(slot);
         (self.free[index].fetch_and(!bit, AcqRel) & bit != 0).then(|| self.token(slot))
     }
 
-    /// `count` free slots; `None` while there are fewer.
+    /// Reserves `count` slots, or returns `None` if fewer are free.
     pub(super) fn reserve_all(&self, count: usize) -> Option<Vec<FreeSlot<'_>>> {
         self.ring.assert_here();
-        // So that others do not find all taken by one who gives them back.
+        // Fail early, so that a doomed reservation does not briefly take all slots from other
+        // threads.
         if (self.room() as usize) < count {
             return None;
         }
@@ -201,14 +204,14 @@ impl OwnedSlots {
                 bits = before & !wanted;
             }
         }
-        // Fewer are given back as they are dropped.
+        // If there are too few slots, dropping them frees them.
         (slots.len() == count).then_some(slots)
     }
 
-    /// Slots that could be reserved now.
+    /// Returns the number of slots that can be reserved now.
     #[inline]
     pub(super) fn room(&self) -> u32 {
-        // Most words are one of these two, and not every processor counts bits in one instruction.
+        // Most words are all zeros or all ones, and not every CPU has a popcount instruction.
         let count = |word: &AtomicU64| match word.load(Relaxed) {
             0 => 0,
             u64::MAX => WORD_SLOTS,
@@ -217,14 +220,16 @@ impl OwnedSlots {
         self.free.iter().map(count).sum()
     }
 
-    /// The slot that a pass gets which is alone in flight, the first of a word, while it is in use.
+    /// Returns the first slot of the current word, if it is in use. A pass gets this slot when no
+    /// other pass is in flight.
     #[inline(always)]
     pub(super) fn leading(&self) -> Option<u32> {
         let index = self.current.load(Relaxed);
         (self.free[index].load(Relaxed) & 1 == 0).then_some(self.first + index as u32 * WORD_SLOTS)
     }
 
-    /// Takes back a call that no worker has claimed: its tag, and its slot. `None` if it is too late.
+    /// Withdraws an unclaimed call, and returns its tag and its slot. Returns `None` if it is too
+    /// late.
     pub(super) fn take_back(&self, pass: PassId) -> Option<(u64, FreeSlot<'_>)> {
         if !self.ring.range(self.client).contains(&pass.slot) {
             return None;
@@ -246,7 +251,7 @@ impl OwnedSlots {
         std::mem::forget(slot);
     }
 
-    /// Lets a slot be used that was held.
+    /// Makes a held slot available again.
     pub(super) fn release(&self, slot: u32) {
         let (index, bit) = self.place(slot);
         if self.held[index].fetch_and(!bit, AcqRel) & bit != 0 {
@@ -254,7 +259,7 @@ impl OwnedSlots {
         }
     }
 
-    /// The right to collect; `None` while another thread has it.
+    /// Acquires the right to collect. Returns `None` if another thread holds it.
     #[inline]
     pub(super) fn drain(&self) -> Option<Drain<'_>> {
         self.ring.assert_here();
@@ -269,17 +274,17 @@ impl OwnedSlots {
 }
 
 impl<'s> FreeSlot<'s> {
-    /// Which slot.
+    /// Returns the slot's index.
     #[inline(always)]
     pub(super) fn slot(&self) -> u32 {
         self.slot
     }
 
-    /// Writes a call. There must be memory behind the buffers that it needs.
+    /// Writes a call. The buffers that it needs must already be allocated.
     ///
     /// # Panics
     ///
-    /// The arguments are longer than a payload.
+    /// Panics if the arguments exceed the payload size.
     #[inline(always)]
     pub(super) fn write(self, new: &NewCall<'_>) -> WrittenSlot<'s> {
         let NewCall { call, arguments, tag, deadline_us, trace, is_polled, is_alone } = *new;
@@ -298,15 +303,16 @@ impl<'s> FreeSlot<'s> {
         }
         let buffer =
             ring.buffer(self.slot, &slot.arguments, arguments.len(), Layout::argument_buffer);
-        // SAFETY: the slot is FREE and this token is alone with it (see the table above), so nobody
-        // else touches its bytes; the buffer has room for as many, checked above.
+        // SAFETY: the slot is FREE, so this token has exclusive access to its bytes (see the table
+        // in the module documentation). The assertion above checks that the arguments fit the
+        // buffer.
         unsafe { copy(arguments, buffer) };
         WrittenSlot { slot: self, free, closure: call.closure, priority: call.priority }
     }
 }
 
 impl WrittenSlot<'_> {
-    /// The pass that it will hold.
+    /// Returns the id that the pass will have.
     #[inline(always)]
     pub fn pass(&self) -> PassId {
         PassId {
@@ -315,13 +321,13 @@ impl WrittenSlot<'_> {
         }
     }
 
-    /// What it is to run.
+    /// Returns the id of the closure to run.
     #[inline(always)]
     pub fn closure(&self) -> ClosureId {
         self.closure
     }
 
-    /// Makes the call ready. Then a worker is to be woken.
+    /// Marks the slot READY. The caller must then wake a worker.
     #[inline(always)]
     pub(super) fn publish(self) -> PassId {
         let (pass, priority) = (self.pass(), self.priority);
@@ -340,27 +346,29 @@ impl Drop for FreeSlot<'_> {
     }
 }
 
-/// What became of a slot that was looked at.
+/// The result of trying to collect one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Collected {
-    /// It was not done.
+    /// The slot was not DONE.
     Nothing,
-    /// Its reply was taken, and it is free.
+    /// The reply was accepted, and the slot is free.
     Taken,
-    /// Its reply was left.
+    /// The reply was declined, and stays in the slot.
     Left,
 }
 
 impl Drain<'_> {
-    /// What collects, and room for what is found.
+    /// Returns a collector and the scratch space.
     #[inline(always)]
     pub(super) fn split(&mut self) -> (Collector<'_>, &mut Found) {
         (Collector { slots: self.slots, word: 0, freed: 0 }, &mut self.found)
     }
 }
 
-/// Takes replies, while it borrows the one `Drain`. Their slots can be used again a word at a time, at the latest
-/// when this is dropped, also by a panic of the closure that took one.
+/// Collects replies while it borrows the client's only `Drain`.
+///
+/// Freed slots become available one bitmap word at a time, and at the latest on drop, even if the
+/// callback panics.
 #[derive(Debug)]
 pub(super) struct Collector<'d> {
     slots: &'d OwnedSlots,
@@ -370,7 +378,7 @@ pub(super) struct Collector<'d> {
 }
 
 impl Collector<'_> {
-    /// Hands the reply in a slot to `each`, if there is one, and frees the slot where that is true.
+    /// Passes the slot's reply, if any, to `each`. Frees the slot if `each` returns `true`.
     #[inline(always)]
     pub(super) fn collect(
         &mut self,
@@ -396,8 +404,8 @@ impl Collector<'_> {
             tag: slot.tag.load(Relaxed),
             attempt: done.attempt(),
             reply,
-            // SAFETY: the slot is DONE, so only its client, which is this one, touches its bytes, and
-            // of its threads only the one with the `Drain`; the length was checked by `from_bits`.
+            // SAFETY: the slot is DONE, so only this client accesses its bytes, and only from the
+            // thread that holds the `Drain`. `from_bits` has checked the length.
             bytes: unsafe { std::slice::from_raw_parts(buffer, bytes) },
         };
         if !each(arrived) {
@@ -431,44 +439,45 @@ pub(super) struct OwnedWorker {
     _lock: ByteLock,
 }
 
-/// A call that was claimed, to be run.
+/// The token for running a claimed call.
 #[derive(Debug)]
 pub struct ClaimedCall<'s> {
     ring: &'s PassRing,
     claim: Claim,
-    /// Its description, read once.
+    /// The encoded call descriptor, which is read from shared memory only once.
     call: u64,
 }
 
-/// Where the reply to a call is written.
+/// Writes the reply to a call into shared memory.
 #[derive(Debug)]
 pub struct ReplyWriter<'c> {
     ring: &'c PassRing,
     slot: u32,
-    /// Bytes that were offered; more than the payload where they did not fit.
+    /// The total number of bytes passed to `write`. Exceeds the payload size if they did not fit.
     offered: u64,
 }
 
 impl OwnedWorker {
-    /// The worker whose lock this is, and whose predecessor in the row was recovered.
+    /// Creates the worker that `lock` belongs to. The row's previous worker must have been
+    /// recovered.
     pub(super) fn new(ring: Arc<PassRing>, index: WorkerIndex, lock: ByteLock) -> Self {
         assert!(lock.is_of(index.lock_byte()), "the lock of another row");
         Self { ring, index, _lock: lock }
     }
 
-    /// The memory.
+    /// Returns the shared memory.
     #[inline(always)]
     pub(super) fn ring(&self) -> &PassRing {
         &self.ring
     }
 
-    /// Which worker.
+    /// Returns the worker's index.
     #[inline(always)]
     pub(super) fn index(&self) -> WorkerIndex {
         self.index
     }
 
-    /// Claims the next hinted call that it can run.
+    /// Claims the next hinted call for which `accepts` returns `true`.
     #[inline(always)]
     pub(super) fn claim(
         &self,
@@ -479,7 +488,7 @@ impl OwnedWorker {
         Some(ClaimedCall::new(&self.ring, claim))
     }
 
-    /// Claims a call that it can run among a client's slots, hinted or not.
+    /// Scans a client's slots and claims an acceptable call, even one without a hint.
     pub(super) fn scan(
         &self,
         client: ClientIndex,
@@ -498,58 +507,58 @@ impl<'s> ClaimedCall<'s> {
         Self { ring, claim, call: ring.table().call(claim.slot).load(Relaxed) }
     }
 
-    /// The call's description; `None` where it claims more bytes than fit.
+    /// Returns the call's descriptor, or `None` if its length exceeds the payload size.
     #[inline(always)]
     pub fn call(&self) -> Option<Call> {
         let call = Call::from_bits(self.call);
         call.fits(self.ring.layout().geometry.payload_bytes).then_some(call)
     }
 
-    /// Whether its client polls for the reply.
+    /// Returns whether the client polls for the reply.
     #[inline(always)]
     pub(in crate::passes) fn is_polled(&self) -> bool {
         self.call & POLLED != 0
     }
 
-    /// Which pass it is.
+    /// Returns the id of the pass.
     #[inline(always)]
     pub fn pass(&self) -> PassId {
         PassId { slot: self.claim.slot, generation: self.claim.word.generation() }
     }
 
-    /// Its slot, and the word that proves the claim.
+    /// Returns the slot and the state word that proves the claim.
     #[inline(always)]
     pub(in crate::passes) fn claim(&self) -> Claim {
         self.claim
     }
 
-    /// Which run this is, from zero.
+    /// Returns the attempt number, counted from 0.
     #[inline(always)]
     pub fn attempt(&self) -> u8 {
         self.claim.word.attempt()
     }
 
-    /// How long it may run, in microseconds, where the call is timed.
+    /// Returns the time limit in microseconds. Valid only if the call is timed.
     #[inline(always)]
     pub fn deadline_us(&self) -> u64 {
         self.ring.extras(self.claim.slot).deadline_us.load(Relaxed)
     }
 
-    /// Its arguments, where they lie, and the place for its reply.
+    /// Returns the arguments, borrowed from shared memory, and a writer for the reply.
     #[inline(always)]
     pub fn parts(&mut self) -> (&[u8], ReplyWriter<'_>) {
         let bytes = self.call().map_or(0, |call| call.bytes as usize);
         let slot = self.ring.table().slot(self.claim.slot);
         let buffer =
             self.ring.buffer(self.claim.slot, &slot.arguments, bytes, Layout::argument_buffer);
-        // SAFETY: the slot is CLAIMED by this worker, which is alive and so keeps it; nobody writes
-        // its call before it is done, which takes this token. The length was checked. The reply lies
-        // in other bytes.
+        // SAFETY: the slot is CLAIMED by this worker, which keeps it while alive. The call cannot
+        // be overwritten before the slot is DONE, which consumes this token. The length was
+        // checked, and the reply does not overlap the arguments.
         let arguments = unsafe { std::slice::from_raw_parts(buffer, bytes) };
         (arguments, ReplyWriter { ring: self.ring, slot: self.claim.slot, offered: 0 })
     }
 
-    /// The reply is written: gives the slot back to its client, and tells it.
+    /// Marks the slot DONE and notifies its client. Call this after writing the reply.
     #[inline(always)]
     pub fn complete(self, reply: Reply) {
         self.ring.table().slot(self.claim.slot).reply.store(reply.to_bits(), Relaxed);
@@ -564,7 +573,7 @@ impl ReplyWriter<'_> {
     #[inline]
     pub fn write(&mut self, bytes: &[u8]) {
         if !self.ring.is_here() {
-            // The closure has forked: nothing of the child's goes anywhere.
+            // The closure has forked. Discard the child's writes.
             return;
         }
         let at = self.offered;
@@ -612,13 +621,13 @@ impl ReplyWriter<'_> {
         self.offered = 0;
     }
 
-    /// Bytes that were offered.
+    /// Returns the number of bytes passed to `write`, including those that did not fit.
     #[inline(always)]
     pub fn offered(&self) -> u64 {
         self.offered
     }
 
-    /// Most bytes that fit.
+    /// Returns the maximum size of a reply, in bytes.
     #[inline(always)]
     pub fn limit(&self) -> usize {
         self.ring.bytes_max()

@@ -3,35 +3,35 @@
 use meshwork_protocol::passes::PassId;
 use meshwork_protocol::passes::frame::{Call, FrameError, Reply};
 
-/// What is written into a slot.
+/// A call to be written into a slot.
 #[derive(Clone, Copy, Debug)]
 pub struct NewCall<'a> {
-    /// Its description.
+    /// The call's descriptor.
     pub call: Call,
-    /// At most a payload of the layout.
+    /// The arguments, no longer than the layout's payload size.
     pub arguments: &'a [u8],
-    /// The client's own mark.
+    /// The client-defined tag.
     pub tag: u64,
-    /// How long one run may take, in microseconds; counts where the call is timed.
+    /// The time limit of one attempt, in microseconds. Used only if the call is timed.
     pub deadline_us: u64,
-    /// The text of its trace context; counts where the call is traced.
+    /// The trace context as text. Used only if the call is traced.
     pub trace: &'a str,
-    /// Whether its client polls for the reply.
+    /// Whether the client polls for the reply.
     pub is_polled: bool,
-    /// Whether it must run alone in its process.
+    /// Whether the pass must run alone in its process.
     pub is_alone: bool,
 }
 
-/// A reply, where it lies.
+/// A reply, borrowed from shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrived<'a> {
-    /// Of which pass.
+    /// The id of the pass.
     pub pass: PassId,
-    /// What its client had put with it.
+    /// The tag that the pass was submitted with.
     pub tag: u64,
-    /// Which run it was, from zero.
+    /// The attempt number, counted from 0.
     pub attempt: u8,
-    /// How it ended; `Err` if the slot holds nonsense.
+    /// The reply's descriptor, or `Err` if the slot holds invalid data.
     pub reply: Result<Reply, FrameError>,
     /// The reply's bytes.
     pub bytes: &'a [u8],

@@ -128,7 +128,7 @@ impl OpenError {
     }
 }
 
-/// What makes an [`OpenError::Io`] of the operating system's error.
+/// Returns a function that wraps an OS error in [`OpenError::Io`].
 pub(super) fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     let path = path.to_owned();
     move |source| OpenError::Io { doing, path, source }

@@ -26,7 +26,7 @@ use super::locks::LockFile;
 use super::map::Mapping;
 use super::trust::{refuse_others, refuse_strangers};
 
-/// A pass file, mapped.
+/// A memory-mapped pass file.
 #[derive(Debug)]
 pub struct MappedFile {
     map: Arc<Mapping>,
@@ -37,12 +37,12 @@ pub struct MappedFile {
 }
 
 impl MappedFile {
-    /// Opens the pass file of a directory. Makes the directory, and the file, if there is none or it
-    /// is of a boot of the machine that is over.
+    /// Opens the pass file of a directory. Creates the file if it is missing or dates from an
+    /// earlier boot.
     ///
     /// # Errors
     ///
-    /// [`OpenError`]; nothing is changed then, but that the directory may have been made.
+    /// Returns an [`OpenError`] if the file cannot be created, validated or mapped.
     pub fn open(
         directory: &Path,
         asked: Option<Geometry>,
@@ -69,11 +69,12 @@ impl MappedFile {
         Ok(mapped)
     }
 
-    /// Opens a pass file that is there, to look at: makes nothing.
+    /// Opens an existing pass file for inspection, without creating anything.
     ///
     /// # Errors
     ///
-    /// [`OpenError`], [`OpenError::Nothing`] among them.
+    /// Returns [`OpenError::Nothing`] if there is no current pass file, or another [`OpenError`] if
+    /// it cannot be read.
     pub fn look(directory: &Path) -> Result<Self, OpenError> {
         let nothing = |missing| OpenError::Nothing { path: directory.to_owned(), missing };
         let path = directory.join(FILE_NAME);
@@ -101,32 +102,33 @@ impl MappedFile {
         Ok(Self { map: Arc::new(map), file, path, header, layout })
     }
 
-    /// Its memory, in this process.
+    /// Returns this process's mapping of the file.
     pub(super) fn mapping(&self) -> &Arc<Mapping> {
         &self.map
     }
 
-    /// Where everything lies.
+    /// Returns the offsets and sizes of the file's sections.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Its header.
+    /// Returns the file's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// Where it is.
+    /// Returns the file's absolute path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether its path leads to no file or to another one, because the file or a directory above it
-    /// was removed or moved. A process that opens the directory then gets another file.
+    /// Returns whether the path no longer leads to this file, because the file or a parent
+    /// directory was removed or moved. A process that opens the directory then gets a different
+    /// file.
     ///
     /// # Errors
     ///
-    /// The kernel's.
+    /// Returns the OS error if `stat` fails.
     pub fn is_removed(&self) -> io::Result<bool> {
         let own = self.file.metadata()?;
         match fs::metadata(&self.path) {
@@ -142,12 +144,12 @@ impl MappedFile {
     ///
     /// # Errors
     ///
-    /// The filesystem is full, or refuses.
+    /// Returns an error if the filesystem is full or rejects the allocation.
     pub fn commit(&self, offset: usize, bytes: usize) -> io::Result<()> {
         if bytes == 0 { Ok(()) } else { allocate(&self.file, offset as u64, bytes as u64) }
     }
 
-    /// Turns bytes of the file into a hole. Nobody may be using them.
+    /// Punches a hole in the file. The bytes must not be in use.
     pub(super) fn release(&self, offset: usize, bytes: usize) {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         // A filesystem that cannot punch holes keeps the memory, which is harmless.
@@ -155,8 +157,8 @@ impl MappedFile {
     }
 }
 
-/// Puts memory behind a hole. There is no other way to do it that leaves alone what others write at
-/// the same time, so a filesystem that cannot is refused.
+/// Allocates space with `fallocate`. Any other method could overwrite concurrent writes, so a
+/// filesystem without it is rejected.
 fn allocate(file: &File, at: u64, length: u64) -> io::Result<()> {
     loop {
         match rustix::fs::fallocate(file, FallocateFlags::empty(), at, length) {
@@ -171,7 +173,7 @@ fn allocate(file: &File, at: u64, length: u64) -> io::Result<()> {
     }
 }
 
-/// As [`read`], of a file that is this user's.
+/// Opens the pass file like [`read`], and checks that the current user owns it.
 fn read_own(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
     let found = read(path)?;
     if let Some((file, ..)) = &found {
@@ -181,7 +183,7 @@ fn read_own(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
     Ok(found)
 }
 
-/// The pass file, checked but not mapped; `None` if there is none.
+/// Opens and validates the pass file without mapping it. Returns `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<(File, Header, Layout)>, OpenError> {
     let mut options = OpenOptions::new();
     let file = match options.read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path) {
@@ -226,7 +228,8 @@ fn make(
         {
             return Err(OpenError::OtherBoot { path });
         }
-        // Of a boot that is over: nobody has it mapped, and its passes are gone with their clients.
+        // The file is from an earlier boot, so no process has it mapped, and its passes died with
+        // their clients.
         fs::remove_file(&path).map_err(io_error("remove", &path))?;
     }
     let new = directory.join(NEW_NAME);
@@ -242,7 +245,7 @@ fn make(
         named.map_err(io_error("write", &directory.join(LOCK_NAME)))?;
         fs::hard_link(&new, &path).map(|()| made).map_err(io_error("link", &path))
     });
-    // Whether it failed or has its right name now.
+    // Remove the temporary name, whether or not creation succeeded.
     let _ = fs::remove_file(&new);
     made
 }
@@ -274,7 +277,7 @@ fn write_new(
     Ok((file, header, *layout))
 }
 
-/// A file over this process's limit would end it by a signal.
+/// Checks the process's file size limit, because exceeding it would kill the process with a signal.
 fn refuse_limit(bytes: u64) -> io::Result<()> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Fsize).current;
     match limit {
@@ -285,11 +288,13 @@ fn refuse_limit(bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Makes the directory if there is none, for this user alone, and refuses one that others may write.
+/// Creates the directory, private to this user, if it is missing. Rejects a directory that other
+/// users can write to.
 ///
 /// # Errors
 ///
-/// [`OpenError::Io`], [`OpenError::Directory`].
+/// Returns [`OpenError::Io`] if creation fails, or [`OpenError::Directory`] if other users have
+/// write access.
 pub fn prepare_directory(directory: &Path) -> Result<(), OpenError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(|error| match error.kind() {
@@ -301,7 +306,7 @@ pub fn prepare_directory(directory: &Path) -> Result<(), OpenError> {
     refuse_strangers(directory, &metadata)
 }
 
-/// The boot of this machine.
+/// Returns the id of this machine's current boot.
 fn boot_id() -> Result<[u8; 16], OpenError> {
     let path = Path::new("/proc/sys/kernel/random/boot_id");
     let text = fs::read_to_string(path).map_err(io_error("read", path))?;

@@ -23,7 +23,8 @@ use super::trust::refuse_strangers;
 #[derive(Debug)]
 pub struct LockFile {
     file: OpenLocks,
-    /// What this open file holds: the kernel would grant it again, which proves nothing.
+    /// The bytes locked through this open file. The kernel would grant those locks again, which
+    /// would not prove that their holder is dead.
     held: Mutex<BTreeSet<u64>>,
     mark: ProcessMark,
 }
@@ -31,9 +32,9 @@ pub struct LockFile {
 /// The open file.
 #[derive(Debug)]
 enum OpenLocks {
-    /// To be locked.
+    /// Opened for taking locks.
     Ours(LocalFile),
-    /// To be looked at.
+    /// Opened only for querying locks.
     Looked(File),
 }
 
@@ -45,11 +46,12 @@ pub struct ByteLock {
 }
 
 impl LockFile {
-    /// Opens the lock file of a directory, and makes it if there is none.
+    /// Opens the lock file of a directory, creating it if necessary.
     ///
     /// # Errors
     ///
-    /// [`OpenError::Io`], [`OpenError::TooMany`].
+    /// Returns [`OpenError::Io`] if the file cannot be opened, or [`OpenError::TooMany`] if this
+    /// process has too many lock files open.
     pub fn open(path: &Path) -> Result<Arc<Self>, OpenError> {
         let file = OpenOptions::new()
             .read(true)
@@ -65,22 +67,23 @@ impl LockFile {
         Ok(Arc::new(Self { file, held: Mutex::default(), mark: ProcessMark::here() }))
     }
 
-    /// Opens a lock file that is there, to look at and not to lock.
+    /// Opens an existing lock file, only for querying locks.
     ///
     /// # Errors
     ///
-    /// [`OpenError::Io`].
+    /// Returns [`OpenError::Io`] if the file cannot be opened.
     pub fn look(path: &Path) -> Result<Self, OpenError> {
         let file = File::open(path).map_err(io_error("open", path))?;
         let file = OpenLocks::Looked(file);
         Ok(Self { file, held: Mutex::default(), mark: ProcessMark::here() })
     }
 
-    /// Whether anyone holds a byte, this file included. Takes nothing, so nobody is held up.
+    /// Returns whether a byte is locked, through this open file or any other. Takes no lock, so it
+    /// delays no other process.
     ///
     /// # Errors
     ///
-    /// The kernel's.
+    /// Returns the OS error if the query fails.
     pub fn is_held(&self, byte: u64) -> io::Result<bool> {
         if self.held.lock().unwrap_or_else(PoisonError::into_inner).contains(&byte) {
             return Ok(true);
@@ -88,17 +91,17 @@ impl LockFile {
         self.is_in_the_way(byte, 1)
     }
 
-    /// Writes which pass file it is of: see [`is_of`](Self::is_of).
+    /// Writes the instance id of the matching pass file. See [`is_of`](Self::is_of).
     pub(super) fn name(&self, instance_id: [u8; 16]) -> io::Result<()> {
         self.file().write_all_at(&instance_id, 0)
     }
 
-    /// Takes a byte, if nobody has it. `None` if this file has it already, or another does; in a
-    /// forked child always.
+    /// Tries to lock a byte. Returns `None` if it is already locked, even through this open file.
+    /// Always returns `None` in a forked child.
     ///
     /// # Errors
     ///
-    /// Whatever the kernel says but "held".
+    /// Returns any OS error other than a lock conflict.
     pub fn try_lock(self: &Arc<Self>, byte: u64) -> io::Result<Option<ByteLock>> {
         if !self.mark.is_here() {
             return Ok(None);
@@ -119,7 +122,7 @@ impl LockFile {
         }
     }
 
-    /// Whether another open file holds any of these bytes.
+    /// Returns whether another open file has locked any of these bytes.
     fn is_in_the_way(&self, byte: u64, bytes: u64) -> io::Result<bool> {
         let found = lock_bytes(self.file(), LockCommand::Look, byte, bytes)?;
         Ok(i32::from(found.l_type) != libc::F_UNLCK)
@@ -132,18 +135,18 @@ impl LockFile {
         }
     }
 
-    /// Whether anyone else holds any byte.
+    /// Returns whether another open file has locked any byte.
     pub(super) fn is_any_held(&self) -> io::Result<bool> {
-        // Zero stands for all bytes from the first on.
+        // A length of zero covers the whole file.
         self.is_in_the_way(0, 0)
     }
 
-    /// Whether this is the lock file of the pass file with this number. What is written in it says so;
-    /// a lock file that was removed and made again would show the living as dead.
+    /// Returns whether this lock file contains the given pass file's instance id. A lock file that
+    /// was removed and recreated would make live processes look dead.
     ///
     /// # Errors
     ///
-    /// It cannot be read.
+    /// Returns an error if the file cannot be read.
     pub fn is_of(&self, instance_id: [u8; 16]) -> io::Result<bool> {
         let mut found = [0; 16];
         match self.file().read_exact_at(&mut found, 0) {
@@ -163,11 +166,13 @@ impl ByteLock {
 
 impl Drop for ByteLock {
     fn drop(&mut self) {
-        // In a forked child the open file may be the parent's still: its locks are not the child's.
+        // A forked child may still share the open file with its parent, and must not release the
+        // parent's locks.
         if self.file.mark.is_here() {
             let mut held = self.file.held.lock().unwrap_or_else(PoisonError::into_inner);
             held.remove(&self.byte);
-            // Fails for no reason that could be mended here; the kernel releases it at the end.
+            // A failure cannot be handled here. The kernel releases the lock when the process
+            // exits.
             let _ = lock_bytes(self.file.file(), LockCommand::Free, self.byte, 1);
         }
     }

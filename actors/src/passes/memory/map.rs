@@ -27,45 +27,45 @@ use meshwork_protocol::limits::PASS_LOCK_FILES_MAX;
 use super::error::{OpenError, io_error};
 use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
 
-/// How many forks lie between the process's first and this one. Written by the handler that runs in
-/// a child.
+/// The number of forks between the original process and this one. The `fork` handler increments it
+/// in the child.
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
-/// The open lock files of this process, as descriptors; -1 where there is none.
+/// The descriptors of this process's open lock files. Unused entries are -1.
 static LOCK_FILES: [AtomicI32; PASS_LOCK_FILES_MAX] =
     [const { AtomicI32::new(-1) }; PASS_LOCK_FILES_MAX];
 
-/// A descriptor of nothing, to be put in the place of a lock file.
+/// A descriptor of `/dev/null`, which replaces each lock file in a forked child.
 static NOTHING: AtomicI32 = AtomicI32::new(-1);
 
-/// The process, as opposed to a child that was forked from it.
+/// Distinguishes a process from its forked children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ProcessMark(u32);
 
 impl ProcessMark {
-    /// This process.
+    /// Returns the mark of the current process.
     pub(super) fn here() -> Self {
         Self(FORKS.load(Ordering::Relaxed))
     }
 
-    /// Whether this is still the process it was: not in a forked child.
+    /// Returns `true` in the process that created the mark, and `false` in a forked child.
     #[inline(always)]
     pub(super) fn is_here(self) -> bool {
         FORKS.load(Ordering::Relaxed) == self.0
     }
 }
 
-/// Runs in a forked child, before `fork` returns there. Only atomics and `dup2`: what is allowed in
-/// a child of a process with threads.
+/// Runs in a forked child, before `fork` returns. Uses only atomics and `dup2`, because the child
+/// of a multithreaded process is limited to async-signal-safe operations.
 extern "C" fn forked() {
     FORKS.fetch_add(1, Ordering::Relaxed);
     let nothing = NOTHING.load(Ordering::Relaxed);
     for slot in &LOCK_FILES {
         let lock_file = slot.swap(-1, Ordering::Relaxed);
         if lock_file >= 0 {
-            // SAFETY: both are open descriptors of this child: `NOTHING` is never closed, and a
-            // descriptor leaves `LOCK_FILES` before its owner closes it. The number stays taken, so
-            // its owner, which closes it later, closes nothing else.
+            // SAFETY: both descriptors are open in this child: `NOTHING` is never closed, and a
+            // descriptor leaves `LOCK_FILES` before its owner closes it. The descriptor number
+            // stays in use, so the owner's later `close` cannot hit another file.
             unsafe { libc::dup2(nothing, lock_file) };
         }
     }
@@ -76,7 +76,7 @@ fn watch_forks() -> Result<(), OpenError> {
     let null = Path::new("/dev/null");
     if NOTHING.load(Ordering::Relaxed) < 0 {
         let file = File::open(null).map_err(io_error("open", null))?.into_raw_fd();
-        // Where another thread was first, there is one descriptor of nothing too many: no harm.
+        // If another thread won the race, this leaks one descriptor, which is harmless.
         let _ = NOTHING.compare_exchange(-1, file, Ordering::Relaxed, Ordering::Relaxed);
     }
     // SAFETY: `forked` does only what is allowed in a forked child, and lives as long as the program.
@@ -119,16 +119,17 @@ pub(in crate::passes) fn kill_this_process() -> ! {
     unsafe { libc::_exit(128 + libc::SIGKILL) }
 }
 
-/// An open file that a forked child gives up. Its locks are this process's alone.
+/// An open file that forked children do not keep, so that its locks belong only to this process.
 #[derive(Debug)]
 pub(super) struct LocalFile(File);
 
 impl LocalFile {
-    /// Takes a file that was opened just now.
+    /// Registers a newly opened file with the `fork` handler.
     ///
     /// # Errors
     ///
-    /// [`OpenError::TooMany`]; [`OpenError::Io`] where forks cannot be watched.
+    /// Returns [`OpenError::TooMany`] if too many files are registered, or [`OpenError::Io`] if the
+    /// `fork` handler cannot be set up.
     pub(super) fn new(file: File) -> Result<Self, OpenError> {
         watch_forks()?;
         let descriptor = file.as_raw_fd();
@@ -156,12 +157,12 @@ impl Drop for LocalFile {
     }
 }
 
-/// A call on the open-file-description locks of a file, on some bytes from one on; 0 stands for all.
-/// What the kernel made of the lock that was described.
+/// Applies an OFD lock command to `bytes` bytes from offset `byte`, and returns the `flock` as the
+/// kernel left it. A length of 0 covers the rest of the file.
 ///
 /// # Errors
 ///
-/// The kernel's.
+/// Returns the error from `fcntl`.
 pub(super) fn lock_bytes(
     file: &File,
     command: LockCommand,
@@ -173,7 +174,7 @@ pub(super) fn lock_bytes(
         LockCommand::Take => (libc::F_OFD_SETLK, libc::F_WRLCK),
         LockCommand::Free => (libc::F_OFD_SETLK, libc::F_UNLCK),
     };
-    // SAFETY: a `flock` is plain numbers, for which zero is a value.
+    // SAFETY: `flock` consists of integers, so all zeros is a valid value.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     lock.l_type = kind as i16;
     lock.l_whence = libc::SEEK_SET as i16;
@@ -186,19 +187,19 @@ pub(super) fn lock_bytes(
     }
 }
 
-/// What to do with a lock.
+/// An operation on a lock.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LockCommand {
-    /// Ask who would be in the way of taking it, and take nothing.
+    /// Queries for a conflicting lock, without locking.
     Look,
-    /// Take it, if nobody has it.
+    /// Acquires the lock, if it is free.
     Take,
-    /// Free it.
+    /// Releases the lock.
     Free,
 }
 
-/// The memory of a pass file, in this process. Never moved, and there until the last who has it, or a
-/// [`Section`] of it, drops it.
+/// This process's mapping of a pass file. It never moves, and stays valid until the last reference
+/// to it and its last [`Section`] are dropped.
 #[derive(Debug)]
 pub(super) struct Mapping {
     base: NonNull<u8>,
@@ -207,46 +208,49 @@ pub(super) struct Mapping {
     mark: ProcessMark,
 }
 
-/// What a mapping is made of.
+/// The memory behind a mapping.
 #[derive(Debug)]
 enum Backing {
-    /// Not there in a forked child, which must not unmap what lies in its place by then.
+    /// A mapped file. A forked child does not inherit it, and must not unmap whatever now occupies
+    /// its addresses.
     File(ManuallyDrop<MmapRaw>),
-    /// One process's own: for tests and tools that look into memory.
+    /// Private heap memory, for tests and memory checkers.
     Heap(NonNull<[HeapPage]>),
 }
 
-/// A piece of an allocation that is only reached through pointers, as a mapping is.
+/// A page of heap memory. Like a mapping, it is accessed only through raw pointers.
 #[repr(C, align(4096))]
 #[derive(Debug)]
 struct HeapPage(UnsafeCell<[u8; 4_096]>);
 
-// SAFETY: the memory may be freed by any thread, and is reached through sections, which are atomics,
-// and through pointers, whose users have their own arguments.
+// SAFETY: any thread may free the memory. It is accessed only through sections, which consist of
+// atomics, and through raw pointers, whose users make their own safety arguments.
 unsafe impl Send for Mapping {}
 // SAFETY: as above.
 unsafe impl Sync for Mapping {}
 
 impl Mapping {
-    /// Maps the first `bytes` of a file, which is never cut. A forked child has no mapping: it would
-    /// otherwise hold what its dead parent's successor writes.
+    /// Maps the first `bytes` of a file, which must never be truncated.
+    ///
+    /// A forked child does not inherit the mapping. Otherwise it could outlive its parent and still
+    /// reference bytes that the parent's successor writes.
     ///
     /// # Errors
     ///
-    /// The kernel's.
+    /// Returns the error from `mmap` or `madvise`.
     pub(super) fn of_file(file: &File, bytes: usize) -> io::Result<Self> {
         let map = MmapOptions::new().len(bytes).map_raw(file)?;
         map.advise(Advice::DontFork)?;
         // On a disk filesystem, readahead makes large folios, and writing one byte of such a folio
         // allocates all of its blocks.
         map.advise(Advice::Random)?;
-        // A mapping does not begin at null, unless it was asked to.
+        // `mmap` returns a null address only on request.
         let base = NonNull::new(map.as_mut_ptr()).ok_or(io::ErrorKind::OutOfMemory)?;
         let backing = Backing::File(ManuallyDrop::new(map));
         Ok(Self { base, bytes, backing, mark: ProcessMark::here() })
     }
 
-    /// `bytes` of this process's own memory, rounded up to pages.
+    /// Allocates `bytes` of private memory, rounded up to whole pages.
     pub(super) fn on_heap(bytes: usize) -> Self {
         let pages = bytes.div_ceil(size_of::<HeapPage>());
         let pages: Box<[HeapPage]> =
@@ -256,31 +260,31 @@ impl Mapping {
         Self { base: pages.cast(), bytes, backing, mark: ProcessMark::here() }
     }
 
-    /// The process that has it: in any other there is no mapping.
+    /// Returns the mark of the only process in which this mapping exists.
     pub(super) fn mark(&self) -> ProcessMark {
         self.mark
     }
 
-    /// Touches the first bytes, so that their first use takes no time. A kernel that does not know how
-    /// leaves them to be touched later.
+    /// Prefaults the first `bytes`, so that their first use is fast. If the kernel lacks support,
+    /// they are faulted in on demand.
     pub(super) fn populate(&self, bytes: usize) {
         if let Backing::File(map) = &self.backing {
             let _ = map.advise_range(Advice::PopulateWrite, 0, bytes);
         }
     }
 
-    /// Bytes at an offset, as a pointer: its user must know that it is alone with them.
+    /// Returns a raw pointer to `offset`. The caller must ensure exclusive access before using it.
     #[inline(always)]
     pub(super) fn pointer(&self, offset: usize) -> *mut u8 {
         debug_assert!(offset <= self.bytes);
         self.base.as_ptr().wrapping_add(offset)
     }
 
-    /// `count` records, of which the first lies at an offset.
+    /// Returns a view of `count` records that start at `offset`.
     ///
     /// # Panics
     ///
-    /// They do not lie within the mapping, or not at a place for records of their kind.
+    /// Panics if the records are out of bounds or misaligned.
     pub(super) fn section<T: Record>(self: &Arc<Self>, offset: usize, count: usize) -> Section<T> {
         let end = count.checked_mul(size_of::<T>()).and_then(|bytes| bytes.checked_add(offset));
         assert!(end.is_some_and(|end| end <= self.bytes), "records past the end of the memory");
@@ -295,28 +299,28 @@ impl Drop for Mapping {
         match &mut self.backing {
             Backing::File(map) => {
                 if self.mark.is_here() {
-                    // SAFETY: it is not used after this.
+                    // SAFETY: `map` is not used again.
                     unsafe { ManuallyDrop::drop(map) };
                 }
             }
-            // SAFETY: it came from a `Box`, and nobody has it any more.
+            // SAFETY: the pointer came from a `Box`, and no other reference to it remains.
             Backing::Heap(pages) => drop(unsafe { Box::from_raw(pages.as_ptr()) }),
         }
     }
 }
 
-/// What a [`Section`] may be made of.
+/// A type that can be an element of a [`Section`].
 ///
 /// # Safety
 ///
-/// Every pattern of bits is a value of it, and it is made of atomics, and of `UnsafeCell`s that are
-/// only reached through their pointers: so it may be shared by threads, and written by other processes
-/// while it is.
+/// Every bit pattern must be a valid value. The type must consist of atomics, and of `UnsafeCell`s
+/// that are accessed only through raw pointers. Threads can then share it while other processes
+/// write to it.
 pub(super) unsafe trait Record {}
 
-// SAFETY: an atomic number.
+// SAFETY: every bit pattern is a valid atomic integer.
 unsafe impl Record for AtomicU64 {}
-// SAFETY: this, and the six that follow, are structs of atomics alone.
+// SAFETY: this struct and the next six contain only atomics.
 unsafe impl Record for HeaderWords {}
 // SAFETY: as above.
 unsafe impl Record for WorkerRow {}
@@ -330,12 +334,12 @@ unsafe impl Record for Line {}
 unsafe impl Record for RingEnds {}
 // SAFETY: as above.
 unsafe impl Record for Extras {}
-// SAFETY: atomics, and two cells, which only the tokens of `bytes` look into.
+// SAFETY: a slot contains atomics, and two cells that only the tokens in `bytes` access.
 unsafe impl Record for Slot {}
 
-/// Records that lie beside each other in a mapping, which stays there for as long as this does.
+/// A slice of records in a mapping. It keeps the mapping alive.
 ///
-/// Not to be looked at in a forked child, where there is no mapping: its owner asks the
+/// It must not be dereferenced in a forked child, which has no mapping. Its owner checks the
 /// [`ProcessMark`] first.
 #[derive(Debug)]
 pub(super) struct Section<T> {
@@ -354,17 +358,17 @@ impl<T: Record> Deref for Section<T> {
 
     #[inline(always)]
     fn deref(&self) -> &[T] {
-        // SAFETY: they lie in the mapping and are aligned, which was checked when this was made, and
-        // the mapping is there as long as this is. Any bits are records, and nobody has a `&mut`.
+        // SAFETY: bounds and alignment were checked when the section was created, and the section
+        // keeps the mapping alive. Every bit pattern is a valid record, and no `&mut` exists.
         unsafe { std::slice::from_raw_parts(self.first.as_ptr(), self.count) }
     }
 }
 
-/// Copies bytes; without a call of `memcpy` where three moves of 16 bytes do it.
+/// Copies bytes. Avoids calling `memcpy` if three 16-byte moves suffice.
 ///
 /// # Safety
 ///
-/// `to` may be written for as many bytes as `from` has, and they do not overlap.
+/// `to` must be valid for writes of `from.len()` bytes, and must not overlap `from`.
 #[inline(always)]
 pub(super) unsafe fn copy(from: &[u8], to: *mut u8) {
     // SAFETY: each piece lies within `from`, which the slice checks, and so within `to`.
@@ -381,11 +385,11 @@ pub(super) unsafe fn copy(from: &[u8], to: *mut u8) {
     }
 }
 
-/// Asks for a line, to be written, so that it comes while something else is done.
+/// Prefetches a cache line for writing, so that the load overlaps with other work.
 #[inline(always)]
 pub(super) fn fetch_line(word: &AtomicU64) {
-    // SAFETY: a prefetch reads and writes nothing that a program could see; a processor that does
-    // not know this one does nothing.
+    // SAFETY: a prefetch has no observable effect on memory. A CPU that lacks this instruction
+    // treats it as a no-op.
     #[cfg(target_arch = "x86_64")]
     unsafe {
         std::arch::asm!(

@@ -15,7 +15,8 @@ use meshwork_protocol::progress::Progress;
 use super::ring::PassRing;
 use super::rows::ProgressRecord;
 
-/// Readings of a report that is being written, before the reader leaves it to its next look.
+/// The number of attempts to read a report that is being written. The reader then gives up until
+/// its next poll.
 const READS_MAX: u32 = 64;
 
 /// The latest progress report of a running pass.
@@ -33,21 +34,22 @@ pub struct PassProgress {
 }
 
 impl PassRing {
-    /// Reports how far a claimed pass is. Of two threads of its closure that do so at once, one counts.
+    /// Records the progress of a claimed pass. If two threads of its closure report concurrently,
+    /// one report is dropped.
     pub(in crate::passes) fn report(&self, claim: Claim, done: u64, total: u64, note: &str) {
         let record = &self.worker(claim.word.worker()).progress;
         let version = record.version.fetch_or(1, Acquire);
         if version % 2 == 1 {
             return;
         }
-        // Pair `reporting` with the fence in `read`.
+        // Pair `reporting`: synchronizes with the fence in `read`.
         fence(Release);
         record.slot.store(claim.slot.into(), Relaxed);
         record.claim.store(claim.word.bits(), Relaxed);
         record.done.store(done, Relaxed);
         record.total.store(total, Relaxed);
         record.note.write(note);
-        // Pair `reported` with the first load in `read`.
+        // Pair `reported`: synchronizes with the first load in `read`.
         record.version.store(version.wrapping_add(2), Release);
     }
 
@@ -75,7 +77,7 @@ impl PassRing {
         }
         let tag = self.table().slot(pass.slot).tag.load(Relaxed);
         let progress = (0..READS_MAX).find_map(|_| read(record, pass.slot, claim))?;
-        // The tag is of this pass if it still runs.
+        // If the pass is still running, the tag read above belongs to it.
         (self.word(pass.slot) == claim).then(|| PassProgress {
             pass,
             tag,
@@ -85,14 +87,14 @@ impl PassRing {
     }
 }
 
-/// The report, if it is whole and of this claim.
+/// Reads the report. Returns `None` if the read was torn or the report belongs to another claim.
 fn read(record: &ProgressRecord, slot: u32, claim: SlotWord) -> Option<Progress> {
-    // Pair `reported`.
+    // Pair `reported`: synchronizes with the last store in `report`.
     let version = record.version.load(Acquire);
     let of = (record.slot.load(Relaxed), record.claim.load(Relaxed));
     let (done, total, note) =
         (record.done.load(Relaxed), record.total.load(Relaxed), record.note.copy());
-    // Pair `reporting`.
+    // Pair `reporting`: synchronizes with the fence in `report`.
     fence(Acquire);
     let is_whole = version.is_multiple_of(2) && record.version.load(Relaxed) == version;
     (is_whole && of == (slot.into(), claim.bits()))

@@ -22,7 +22,7 @@ use super::locks::ByteLock;
 use super::ring::PassRing;
 use super::rows::Line;
 
-/// What a place in the order of submissions grows by: below it is the slot's place in its range.
+/// The increment of the submission sort key. The lower bits hold the slot's position in its range.
 const ORDER_STEP: u64 = PASS_CLIENT_SLOTS_MAX as u64;
 
 /// The slots of one client, together with the lock on the client's row.
@@ -34,19 +34,20 @@ pub struct SlotRange {
     /// Locked while idle slots are taken out of use to release their memory.
     idle: Mutex<IdleSlots>,
     is_releasing: AtomicBool,
-    /// A bit for each reply that was found and left.
+    /// A bit for each reply that a collector found but left in its slot.
     left: Box<[AtomicU64]>,
     /// A bit for each slot that holds a pass of another client, which is dead, or an abandoned pass.
     inherited: Box<[AtomicU64]>,
-    /// A bit for each reply that a look at the slots has announced in its worker's place, until the worker's own bit is gone.
+    /// A bit for each reply that a sweep announced on its worker's behalf. It stays set until the
+    /// worker's own completion bit is cleared.
     guessed: Box<[AtomicU64]>,
-    /// For each slot, where its pass stands among all that were submitted; and where the last one does. No lock keeps
-    /// threads that submit at once apart, so their passes have no order.
+    /// The sort key of each slot's pass, in submission order. `last_order` is the latest key. There
+    /// is no lock, so concurrently submitted passes are unordered.
     order: Box<[AtomicU64]>,
     last_order: AtomicU64,
 }
 
-/// The one who collects from a range at a time.
+/// The exclusive right to collect replies from a range.
 #[derive(Debug)]
 pub struct Drain<'r> {
     range: &'r SlotRange,
@@ -54,9 +55,10 @@ pub struct Drain<'r> {
 }
 
 impl SlotRange {
-    /// The range of a client whose lock is held. Slots that are free in it can be used; of those that
-    /// are not, the replies are collected as one's own, but for those that were disowned: they are
-    /// dropped and counted.
+    /// Creates the range of a client whose lock is held.
+    ///
+    /// Free slots become available. Replies in the other slots are adopted, except for disowned
+    /// ones, which are dropped and counted.
     pub(in crate::passes) fn new(ring: Arc<PassRing>, client: ClientIndex, lock: ByteLock) -> Self {
         let slots = OwnedSlots::new(ring, client, lock);
         let bits = || (0..slots.words()).map(|_| AtomicU64::new(0)).collect();
@@ -350,11 +352,12 @@ impl SlotRange {
 /// Which replies to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// Those that were announced since the last look.
+    /// The replies announced since the last collection.
     Announced,
-    /// Those, and the ones that were left.
+    /// The announced replies, and those that an earlier collection left in their slots.
     All,
-    /// That in the [leading](SlotRange::leading) slot. The line of its completion stays with the worker.
+    /// The reply in the [leading](SlotRange::leading) slot. The completion bits are not read, so
+    /// their cache line stays with the worker.
     At(u32),
 }
 
@@ -369,8 +372,9 @@ impl Drain<'_> {
         slot.tag.load(Relaxed)
     }
 
-    /// Hands replies to `each`, in the order of their submission; it says whether it has taken one. One that is left
-    /// stays, and is handed out again to who looks at all. How many were taken.
+    /// Offers replies to `each` in submission order, and returns the number accepted.
+    ///
+    /// If `each` returns `false`, the reply stays in its slot, and [`Look::All`] offers it again.
     #[inline(always)]
     pub fn collect(&mut self, look: Look, mut each: impl FnMut(Arrived<'_>) -> bool) -> usize {
         let range = self.range;
@@ -406,9 +410,9 @@ impl Drain<'_> {
     }
 }
 
-/// For who has the `Drain`.
+/// These methods require the caller to hold the `Drain`.
 impl SlotRange {
-    /// Puts the slots that may be done into their order, and asks for their lines.
+    /// Finds the slots that may be DONE, prefetches them, and sorts them in submission order.
     fn find(&self, with_left: bool, Found { bits, order }: &mut Found) {
         let lines = self.ring().completions_of(self.client());
         gather(&OwnCompletions { range: self, lines }, bits);
@@ -422,7 +426,7 @@ impl SlotRange {
                 order.push(self.order[place as usize].load(Relaxed));
             }
         }
-        // Few runs that are sorted already, which this sort merges.
+        // The keys form a few sorted runs, which a stable sort merges.
         order.sort();
     }
 
@@ -431,7 +435,10 @@ impl SlotRange {
         self.slots.first() + (order % ORDER_STEP) as u32
     }
 
-    /// Done is asked first: another thread may have submitted it since the passes in flight were counted.
+    /// Returns whether `slot` is DONE and holds the only pass in flight.
+    ///
+    /// Checks the state before recounting, because another thread may have submitted this pass
+    /// since the caller counted the passes in flight.
     #[inline(always)]
     fn is_done_alone(&self, slot: u32) -> bool {
         let (index, bit) = self.slots.place(slot);
@@ -459,7 +466,7 @@ impl Completions for OwnCompletions<'_> {
         &self.lines[index].0
     }
 
-    /// A leading slot is collected without its bit.
+    /// Always includes the leading slot, which may be collected without clearing its bit.
     #[inline(always)]
     fn doubtful(&self, index: usize) -> u64 {
         1 | self.range.guessed[index].load(Relaxed)
@@ -470,7 +477,8 @@ impl Completions for OwnCompletions<'_> {
     }
 }
 
-/// Replies that were found and not handed out yet: left for later where the closure that takes them panics.
+/// Replies that were found but not yet offered. If the callback panics, dropping this keeps them
+/// for a later collection.
 struct Rest<'r> {
     range: &'r SlotRange,
     order: &'r [u64],

@@ -26,10 +26,10 @@ use super::map::{Mapping, ProcessMark, Section, fetch_line};
 use super::parking::wake;
 use super::rows::{ClientRow, ClosureRow, Extras, HeaderWords, Line, RingEnds, Slot, WorkerRow};
 
-/// The slots, their hints and the sleepers, as the rules see them.
+/// The slots, the hint rings and the bitmap of sleeping workers, on which [`Board`] operates.
 pub struct SlotTable {
     slots: Section<Slot>,
-    /// By priority.
+    /// The head and tail of each priority's hint ring.
     ends: Section<RingEnds>,
     cells: [Section<AtomicU64>; 2],
     sleepers: Section<AtomicU64>,
@@ -47,7 +47,7 @@ impl SlotTable {
         &self.slots[slot as usize]
     }
 
-    /// Asks for the slot's lines.
+    /// Prefetches the slot's cache lines.
     #[inline(always)]
     pub(super) fn fetch(&self, slot: u32) {
         let slot = self.slot(slot);
@@ -112,7 +112,7 @@ pub struct PassRing {
     beats: Section<AtomicU64>,
     completions: Section<Line>,
     map: Arc<Mapping>,
-    /// `None` where the memory is this process's own.
+    /// `None` if the ring is in heap memory.
     file: Option<MappedFile>,
     layout: Layout,
     mark: ProcessMark,
@@ -176,7 +176,7 @@ impl PassRing {
         self.mark.is_here()
     }
 
-    /// A child that touched what is not mapped would be killed without a message.
+    /// Panics in a forked child, which would otherwise crash on unmapped memory without a message.
     #[inline(always)]
     pub(super) fn assert_here(&self) {
         assert!(
@@ -238,14 +238,14 @@ impl PassRing {
         first..first + each
     }
 
-    /// The completions of the 64 slots that a slot is one of.
+    /// Returns the word that holds `slot`'s completion bit. Each word covers 64 slots.
     #[inline(always)]
     pub(super) fn completions(&self, slot: u32) -> &AtomicU64 {
         self.assert_here();
         &self.completions[(slot / WORD_SLOTS) as usize].0
     }
 
-    /// All completions of a client.
+    /// Returns all completion words of a client.
     #[inline(always)]
     pub(super) fn completions_of(&self, client: ClientIndex) -> &[Line] {
         self.assert_here();
@@ -253,7 +253,8 @@ impl PassRing {
         &self.completions[(slots.start / WORD_SLOTS) as usize..(slots.end / WORD_SLOTS) as usize]
     }
 
-    /// The slots. With them one can break what the tokens stand for.
+    /// Returns the slot table. Direct access can violate the exclusivity that the slot tokens
+    /// guarantee.
     #[inline(always)]
     pub(super) fn table(&self) -> &SlotTable {
         &self.table
@@ -297,7 +298,7 @@ impl PassRing {
         self.allocated[first as usize..][..count].iter().for_each(|bytes| bytes.store(0, Relaxed));
     }
 
-    /// The trace context of the call in a slot, if it has one.
+    /// Returns the trace context of the call in a slot, if it has one.
     pub(in crate::passes) fn trace(&self, slot: u32) -> Option<TraceContext> {
         self.call(slot).traced.then(|| TraceContext::parse(&self.extras(slot).trace.read()))?
     }
@@ -325,7 +326,8 @@ impl PassRing {
         self.board().wake_up(worker)
     }
 
-    /// The rules, over this memory. With them one can break what the tokens stand for.
+    /// Returns the [`Board`] for this memory. Direct access can violate the exclusivity that the
+    /// slot tokens guarantee.
     #[inline(always)]
     pub(in crate::passes) fn board(&self) -> Board<'_, SlotTable> {
         self.assert_here();
@@ -361,7 +363,7 @@ impl PassRing {
         }
     }
 
-    /// The rows of closures in the order in which an id looks for its own.
+    /// Iterates over the closure table in linear probing order for `id`.
     fn probe(&self, id: ClosureId) -> impl Iterator<Item = (u16, &ClosureRow)> {
         let begin = id.0 as usize % PASS_CLOSURES_MAX;
         let rows = self.closures().iter().enumerate();
@@ -403,8 +405,8 @@ impl PassRing {
         self.range(client).filter(is_used).filter(|slot| !self.is_disowned(*slot)).count()
     }
 
-    /// Marks all that is in a client's slots as disowned: its range is taken by a client of another
-    /// name. Only with its lock.
+    /// Marks all passes in a client's slots as disowned, when a client with a different name takes
+    /// over the range. The caller must hold the row's lock.
     pub(in crate::passes) fn disown(&self, client: ClientIndex) {
         for slot in self.range(client) {
             let word = SlotWord::from_bits(self.table.word(slot).load(Acquire));
@@ -414,12 +416,13 @@ impl PassRing {
         }
     }
 
-    /// Whether the call in a slot is of an earlier client of its range, of another name.
+    /// Returns whether the call in a slot was disowned, such as by a differently named client that
+    /// took over the range.
     pub(super) fn is_disowned(&self, slot: u32) -> bool {
         self.table.call(slot).load(Relaxed) & DISOWNED != 0
     }
 
-    /// Recovers a dead worker. Only with its lock.
+    /// Recovers the passes of a dead worker. `lock` must be the lock of its row.
     pub(in crate::passes) fn recover_worker(
         &self,
         dead: WorkerIndex,
@@ -434,8 +437,9 @@ impl PassRing {
         self.board().recover(dead, death, poison, |slot| self.tell_client(slot))
     }
 
-    /// Where `bytes` bytes of a slot's call, or of its reply, lie: in the slot, or in a buffer of its
-    /// own. Only its owner, which its word names, may look there.
+    /// Returns a pointer to arguments or a result of length `bytes`, which are either inline or in
+    /// the slot's separate buffer. Only the slot's owner, according to its state word, may
+    /// dereference it.
     #[inline(always)]
     pub(super) fn buffer(
         &self,
@@ -452,7 +456,7 @@ impl PassRing {
         }
     }
 
-    /// Most bytes of a call's arguments, or of a result.
+    /// Returns the maximum size of arguments or a result, in bytes.
     #[inline(always)]
     pub(super) fn bytes_max(&self) -> usize {
         INLINE_BYTES.max(self.layout.geometry.payload_bytes as usize)

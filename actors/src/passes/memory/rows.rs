@@ -22,7 +22,7 @@ use meshwork_protocol::passes::layout::{
     field_offset,
 };
 
-/// A text in a record, of up to 8 bytes a word.
+/// A string in a record, of up to `8 * WORDS` bytes.
 #[repr(C)]
 #[derive(Debug)]
 pub struct TextField<const WORDS: usize> {
@@ -34,12 +34,12 @@ pub struct TextField<const WORDS: usize> {
 pub type NameField = TextField<{ PASS_NAME_BYTES_MAX / 8 }>;
 
 impl<const WORDS: usize> TextField<WORDS> {
-    /// What there is room for of a text, cut at a character.
+    /// Truncates `text` to the field's capacity, at a character boundary.
     pub fn cut(text: &str) -> &str {
         &text[..text.floor_char_boundary(8 * WORDS)]
     }
 
-    /// Writes a text, [`cut`](Self::cut).
+    /// Writes `text`, truncated by [`cut`](Self::cut).
     pub fn write(&self, text: &str) {
         let text = Self::cut(text).as_bytes();
         let mut padded = [[0; 8]; WORDS];
@@ -47,24 +47,24 @@ impl<const WORDS: usize> TextField<WORDS> {
         for (word, bytes) in self.text.iter().zip(padded) {
             word.store(u64::from_ne_bytes(bytes), Relaxed);
         }
-        // Pair `text`.
+        // Pair `text`: publishes the text to the load in `copy`.
         self.bytes.store(text.len() as u64, Release);
     }
 
-    /// The text; what is not UTF-8 in it is replaced.
+    /// Reads the text, replacing any invalid UTF-8.
     pub fn read(&self) -> String {
         self.copy().into_string()
     }
 
-    /// Its bytes, for a reader that has to be quick.
+    /// Copies the raw bytes without decoding them, for a reader that must be fast.
     pub(super) fn copy(&self) -> TextCopy<WORDS> {
-        // Pair `text`.
+        // Pair `text`: synchronizes with the store in `write`.
         let bytes = (self.bytes.load(Acquire) as usize).min(8 * WORDS);
         TextCopy { bytes, text: self.text.each_ref().map(|word| word.load(Relaxed).to_ne_bytes()) }
     }
 }
 
-/// What stood in a [`TextField`].
+/// A copy of the contents of a [`TextField`].
 pub(super) struct TextCopy<const WORDS: usize> {
     bytes: usize,
     text: [[u8; 8]; WORDS],
@@ -81,33 +81,33 @@ impl<const WORDS: usize> TextCopy<WORDS> {
 #[derive(Debug)]
 pub struct HeaderWords {
     fixed: [AtomicU64; 16],
-    /// Counts who joins and leaves.
+    /// Incremented whenever a worker or client joins or leaves.
     pub roster: AtomicU64,
-    /// Passes of dead workers that waited again.
+    /// The number of passes requeued after their worker died.
     pub requeued: AtomicU64,
-    /// Passes whose attempts were over.
+    /// The number of passes that ran out of attempts.
     pub poisoned: AtomicU64,
-    /// Replies that a client took over from its predecessor.
+    /// The number of replies that clients took over from their predecessors.
     pub adopted: AtomicU64,
-    /// Replies that nobody came for.
+    /// The number of replies that were dropped uncollected.
     pub orphaned: AtomicU64,
-    /// The number of those replies for each client name.
+    /// The number of dropped replies for each client name.
     pub(in crate::passes) losses: [AtomicU64; PASS_LOSSES_MAX],
 }
 
-/// Who holds a row.
+/// The process that holds a row.
 #[repr(C, align(64))]
 #[derive(Debug)]
 pub struct Holder {
     /// Odd while the row is held.
     pub epoch: AtomicU64,
-    /// Its process.
+    /// The process id.
     pub pid: AtomicU32,
-    /// When that process started, in ticks since the boot: tells it from a later one of its number.
+    /// The process's start time in ticks since boot, which detects PID reuse.
     pub pid_start: AtomicU64,
-    /// The namespace that the number is of; 0 where it is not known.
+    /// The process's PID namespace, or 0 if unknown.
     pub pid_namespace: AtomicU64,
-    /// When it joined, in microseconds since the boot.
+    /// When the holder joined, in microseconds since boot.
     pub joined_us: AtomicU64,
 }
 
@@ -115,18 +115,18 @@ pub struct Holder {
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub struct WorkerRow {
-    /// Who holds it.
+    /// The process that holds the row.
     pub holder: Holder,
     pub(in crate::passes) wake: AtomicU32,
-    /// A bit for each closure that it runs, by the closure's row.
+    /// A bit for each closure that the worker can run, indexed by the closure's row.
     pub runs: [AtomicU64; PASS_CLOSURES_MAX / 64],
     hot: WorkerHot,
-    /// What it is called.
+    /// The worker's name.
     pub name: NameField,
     pub(in crate::passes) progress: ProgressRecord,
 }
 
-/// What a worker's closure has reported last: see [`progress`](super::progress).
+/// The latest progress report of a worker's closure. See [`progress`](super::progress).
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub(in crate::passes) struct ProgressRecord {
@@ -139,14 +139,14 @@ pub(in crate::passes) struct ProgressRecord {
 }
 
 impl ProgressRecord {
-    /// Its worker is gone, perhaps in the middle of a report.
+    /// Resets the record after its worker has exited, possibly in the middle of a report.
     pub(in crate::passes) fn clear(&self) {
         self.claim.store(0, Relaxed);
         self.version.store((self.version.load(Relaxed) | 1).wrapping_add(1), Release);
     }
 }
 
-/// What a worker writes while it works.
+/// The fields that a worker writes while it runs passes.
 #[repr(C, align(64))]
 #[derive(Debug)]
 struct WorkerHot {
@@ -158,12 +158,13 @@ struct WorkerHot {
 }
 
 impl WorkerRow {
-    /// The slot of the timed pass that runs, plus one; 0 while none does.
+    /// Returns the word that holds the running timed pass's slot index plus one, or 0 if there is
+    /// none.
     pub fn current(&self) -> &AtomicU64 {
         &self.hot.current
     }
 
-    /// The [`Deadline`] word of that pass; 0 while none runs.
+    /// Returns the [`Deadline`] word of the running timed pass, which is 0 if there is none.
     pub fn deadline_us(&self) -> &AtomicU64 {
         &self.hot.deadline_us
     }
@@ -173,17 +174,18 @@ impl WorkerRow {
         Deadline(self.hot.deadline_us.load(Acquire))
     }
 
-    /// The row's epoch, if its process died while it ran several passes.
+    /// Returns the word that is set to the row's epoch if its process died while running several
+    /// passes.
     pub(in crate::passes) fn crowded(&self) -> &AtomicU64 {
         &self.hot.crowded
     }
 
-    /// Passes it has finished.
+    /// Returns the counter of finished passes.
     pub fn finished(&self) -> &AtomicU64 {
         &self.hot.finished
     }
 
-    /// What it waits on.
+    /// Returns the futex word that the worker sleeps on.
     pub fn wake_word(&self) -> &AtomicU32 {
         &self.wake
     }
@@ -193,12 +195,12 @@ impl WorkerRow {
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub struct ClientRow {
-    /// Who holds it.
+    /// The process that holds the row.
     pub holder: Holder,
     pub(in crate::passes) wake: AtomicU32,
     pub(in crate::passes) sleeping: AtomicU64,
     hot: ClientHot,
-    /// What it is called.
+    /// The client's name.
     pub name: NameField,
 }
 
@@ -212,12 +214,13 @@ struct ClientHot {
 }
 
 impl ClientRow {
-    /// Replies it has collected.
+    /// Returns the counter of collected replies.
     pub fn collected(&self) -> &AtomicU64 {
         &self.hot.collected
     }
 
-    /// When its end was noticed, in microseconds since the boot; 0 while it is there.
+    /// Returns the time at which the client's exit was detected, in microseconds since boot. It is
+    /// 0 while the client is present.
     pub fn left_us(&self) -> &AtomicU64 {
         &self.hot.left_us
     }
@@ -233,32 +236,32 @@ impl ClientRow {
         self.hot.retention_us.store(micros, Relaxed);
     }
 
-    /// Nonzero while it waits.
+    /// Returns a flag that is nonzero while the client sleeps.
     pub fn sleeping(&self) -> &AtomicU64 {
         &self.sleeping
     }
 
-    /// What it waits on.
+    /// Returns the futex word that the client sleeps on.
     pub fn wake_word(&self) -> &AtomicU32 {
         &self.wake
     }
 }
 
-/// A closure's row. Taken once, and for good.
+/// A closure's row. Once assigned, it is never freed.
 #[repr(C, align(64))]
 #[derive(Debug)]
 pub struct ClosureRow {
     pub(in crate::passes) id: AtomicU64,
-    /// What it is called.
+    /// The closure's name.
     pub name: NameField,
 }
 
-/// A word on a pair of lines of its own, for lines are fetched in pairs.
+/// A word padded to two cache lines, because CPUs fetch lines in pairs.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub(super) struct Line(pub(super) AtomicU64);
 
-/// Where a ring ends and begins.
+/// The tail and head positions of a hint ring.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub(super) struct RingEnds {
@@ -266,7 +269,7 @@ pub(super) struct RingEnds {
     pub(super) head: Line,
 }
 
-/// A slot.
+/// A pass slot, which holds one call and its reply.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub struct Slot {
@@ -278,7 +281,8 @@ pub struct Slot {
     pub(in crate::passes) result: UnsafeCell<[u8; INLINE_BYTES]>,
 }
 
-/// What a slot has apart: nobody touches it for a pass that has neither.
+/// A slot's deadline and trace context. They are stored separately, and not accessed for a pass
+/// that has neither.
 #[repr(C, align(128))]
 #[derive(Debug)]
 pub(super) struct Extras {
@@ -350,7 +354,7 @@ const _: () = {
 };
 
 impl ClosureRow {
-    /// The closure that has it.
+    /// Returns the id of the row's closure, or `None` if the row is unused.
     pub fn id(&self) -> Option<ClosureId> {
         let id = self.id.load(Acquire);
         (id != 0).then_some(ClosureId(id as u32))

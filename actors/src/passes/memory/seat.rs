@@ -20,7 +20,8 @@ pub struct WorkerSeat {
 }
 
 impl WorkerSeat {
-    /// The seat of a worker whose lock is held, and whose predecessor was recovered.
+    /// Creates the handle for a locked worker row. The row's previous worker must have been
+    /// recovered.
     pub(in crate::passes) fn new(ring: Arc<PassRing>, index: WorkerIndex, lock: ByteLock) -> Self {
         Self { worker: OwnedWorker::new(ring, index, lock), walker: Walker::default() }
     }
@@ -73,7 +74,7 @@ impl WorkerSeat {
     pub fn scan_if(&mut self, accepts: impl Fn(Waiting) -> bool + Copy) -> Option<ClaimedCall<'_>> {
         let Self { worker, walker } = self;
         let clients = (0..).map(ClientIndex).zip(worker.ring().clients());
-        // A range that nobody ever had is empty.
+        // Skip the ranges that no client has ever used.
         clients
             .filter(|(_, row)| row.holder.epoch.load(Acquire) != 0)
             .find_map(|(client, _)| worker.scan(client, walker, accepts))

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::error::OpenError;
 
-/// Refuses what belongs to another user, who could cut a file while it is mapped.
+/// Rejects a path owned by another user, who could truncate a file while it is mapped.
 pub(super) fn refuse_strangers(path: &Path, metadata: &fs::Metadata) -> Result<(), OpenError> {
     let uid = metadata.uid();
     if uid != rustix::process::geteuid().as_raw() {
@@ -15,7 +15,7 @@ pub(super) fn refuse_strangers(path: &Path, metadata: &fs::Metadata) -> Result<(
     Ok(())
 }
 
-/// Refuses what users other than its owner may write.
+/// Rejects a path that is writable by users other than its owner.
 pub(super) fn refuse_others(path: &Path, metadata: &fs::Metadata) -> Result<(), OpenError> {
     let mode = metadata.mode() & 0o7777;
     if mode & 0o022 != 0 {

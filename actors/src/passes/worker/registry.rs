@@ -147,7 +147,7 @@ pub struct PassRegistry(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// Read by each worker once a change, which then has a table of its own; not at a pass.
+    /// Each worker copies this into its own table after a change, so running a pass takes no lock.
     closures: RwLock<HashMap<ClosureId, Registered>>,
     version: AtomicU64,
     watchers: Mutex<Vec<Watcher>>,
@@ -163,7 +163,7 @@ impl Shared {
     }
 }
 
-/// Told of changes for as long as it returns true.
+/// A callback that is called on every change, until it returns `false`.
 type Watcher = Box<dyn Fn() -> bool + Send>;
 
 impl fmt::Debug for PassRegistry {

@@ -66,7 +66,8 @@ impl Stop {
     }
 }
 
-/// A worker's place in its crew, which it gives up even if its thread panics or never starts.
+/// A guard that removes a worker from its process's [`Crew`], even if its thread panics or never
+/// starts.
 struct Membership(Arc<Stop>);
 
 impl Drop for Membership {
@@ -129,7 +130,7 @@ impl WorkerThread {
     pub fn join(mut self) {
         self.stop();
         if let Some(thread) = self.thread.take() {
-            // A panic outside of a closure was printed by the thread already.
+            // If the thread panicked outside a closure, it has already printed the message.
             let _ = thread.join();
         }
     }
@@ -141,10 +142,11 @@ impl Drop for WorkerThread {
     }
 }
 
-/// The closures that a worker has, as it last saw the registry.
+/// A worker's private copy of the registry's closures.
 struct Repertoire {
     version: u64,
-    /// Open addressing by the id's low bits; its length is a power of two, twice the closures.
+    /// A hash table with open addressing on the id's low bits. Its length is a power of two, and at
+    /// least twice the number of closures.
     places: Vec<Option<(ClosureId, Arc<Closure>)>>,
 }
 
@@ -182,7 +184,8 @@ impl Repertoire {
     }
 }
 
-/// Says in the worker's row what it runs, so that clients know whom to wake and when to give up.
+/// Publishes the worker's closures in its row, so that clients know which worker to wake and when
+/// none can run a pass.
 fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
     let mut runs = [0; PASS_CLOSURES_MAX / 64];
     for (id, closure) in registry.all() {
@@ -216,7 +219,8 @@ fn advertise(ring: &PassRing, worker: WorkerIndex, registry: &PassRegistry) {
     }
 }
 
-/// A worker without its thread. One that is dropped without [`leave`](Self::leave) is recovered as a dead one is.
+/// A worker without a thread of its own. If it is dropped without [`leave`](Self::leave), it is
+/// recovered like a dead worker.
 ///
 /// Only a [`WorkerThread`] enforces deadlines, and runs the passes that must run alone.
 pub struct Worker {
@@ -224,16 +228,16 @@ pub struct Worker {
     seat: WorkerSeat,
     registry: PassRegistry,
     repertoire: Repertoire,
-    /// Of the last hinted pass.
+    /// Whether the client of the last hinted pass polls for its reply.
     is_polled: bool,
 }
 
 impl Worker {
-    /// Joins, to run the closures of `registry`.
+    /// Joins the directory as a worker that runs the closures in `registry`.
     ///
     /// # Errors
     ///
-    /// [`JoinError`].
+    /// Returns a [`JoinError`] if no row is free, locking fails, or this process was forked.
     pub fn join(
         host: &Arc<PassHost>,
         registry: PassRegistry,
@@ -249,14 +253,15 @@ impl Worker {
         })
     }
 
-    /// Runs the next hinted pass, after `on_claim`; returns whether there was one.
+    /// Claims the next hinted pass, calls `on_claim`, and runs the pass. Returns `false` if there
+    /// is none.
     #[inline(always)]
     pub fn run_next(&mut self, on_claim: impl FnOnce()) -> bool {
         self.run_ordinary::<false>(on_claim)
     }
 
-    /// Runs the next hinted pass that can run beside others. A worker that `TAKES_TURNS` claims
-    /// nothing behind a pass that it must run alone.
+    /// Runs the next hinted pass that can run beside others. If `TAKES_TURNS` is set, the worker
+    /// claims nothing queued behind a pass that it must run alone.
     #[inline(always)]
     fn run_ordinary<const TAKES_TURNS: bool>(&mut self, on_claim: impl FnOnce()) -> bool {
         self.refresh();
@@ -279,7 +284,7 @@ impl Worker {
         }
     }
 
-    /// Gives its row up.
+    /// Leaves the directory and frees the worker's row.
     pub fn leave(self) {
         self.host.leave_worker(self.seat);
     }
@@ -303,13 +308,13 @@ impl Worker {
         self.leave();
     }
 
-    /// Takes turns with the process's other workers while any pass must run alone.
+    /// Coordinates exclusive runs with the process's other workers while any pass must run alone.
     ///
-    /// Returns the crew's count of changes once this worker may claim ordinary passes, or `None` if
-    /// it must stop.
+    /// Returns the value of [`Crew::changes`] once this worker may claim ordinary passes, or `None`
+    /// if it must stop.
     #[cold]
     fn await_freedom(&mut self, stop: &AtomicBool) -> Option<u64> {
-        // A child that a closure has forked is not the worker, and must touch nothing.
+        // A child forked by a closure is not the worker, and must not access shared memory.
         while self.seat.ring().is_here() {
             let woken = self.seat.row().wake_word().load(Acquire);
             let seen = self.host.crew().changes();
@@ -329,7 +334,8 @@ impl Worker {
                 }
                 Standing::Held | Standing::Waiting => {
                     let (own, is_lifted) = (own_clients(host), host.crew().is_hold_lifted());
-                    // Other clients must not spend their wake-up call on this worker.
+                    // Register as asleep only if a pass could be exempt, so that other clients do
+                    // not waste a wake-up on this worker.
                     if is_lifted || !own.is_empty() {
                         ring.fall_asleep(worker);
                     }
@@ -353,7 +359,7 @@ impl Worker {
         None
     }
 
-    /// Sleeps until it is woken, unless a last look finds a pass: then it runs that.
+    /// Checks once more for a pass and runs it, or otherwise sleeps until woken.
     #[cold]
     fn sleep(&mut self, spinning: &mut AdaptiveSpin, changes: u64) {
         let Self { host, seat, registry, repertoire, .. } = self;
@@ -368,7 +374,8 @@ impl Worker {
             None => seat.scan_if(accepts),
         };
         if let Some(call) = call {
-            // Somebody woke this worker for another pass, which must not wait for the end of this.
+            // This worker was woken for another pass. Forward the wake-up, so that the other pass
+            // does not wait for this one.
             if !ring.board().wake_up(worker) {
                 ring.wake_worker(|other| other != worker);
             }
@@ -383,8 +390,10 @@ impl Worker {
     }
 }
 
-/// Accepts the passes that a worker can run beside others. Alerts the crew to those that it can
-/// run only alone, and from then on accepts nothing if the worker `TAKES_TURNS`.
+/// Returns a filter for the passes that a worker can run beside others.
+///
+/// If the filter meets a pass that must run alone, it alerts the process's workers. With
+/// `TAKES_TURNS`, it then rejects all further passes.
 #[inline(always)]
 fn ordinary<'w, const TAKES_TURNS: bool>(
     repertoire: &'w Repertoire,
@@ -430,7 +439,7 @@ fn await_death() -> ! {
     }
 }
 
-/// Runs a call and completes it, but not in a child that the closure has forked.
+/// Runs a call and completes it. A child forked by the closure does not complete the call.
 #[inline(always)]
 fn run(
     host: &PassHost,
@@ -461,7 +470,7 @@ fn run(
     let (args, mut writer) = claimed.parts();
     let fencing_token = pass.fencing_token(attempt);
     let given = PassCall { args, pass, attempt, fencing_token, registry, place };
-    // Only a failure is moved: it is wider than a register.
+    // The result is wider than a register, so move it out only on failure.
     let mut failure = None;
     let ran = guarded(|| {
         if let Err(error) = closure(&given, &mut PassReply(&mut writer)) {
@@ -472,7 +481,8 @@ fn run(
         failure = Some((Status::Panicked, panic));
     }
     if !ring.is_here() {
-        // Its subscriber may have locks that threads held which are not here.
+        // Leak the span in a forked child. Its subscriber's locks may be held by threads that do
+        // not exist here.
         std::mem::forget(span);
         host.crew().alert();
         return;
@@ -498,7 +508,8 @@ fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: Reply) {
         Ok(_) => claimed.complete(reply),
         Err(word) if Deadline(word).is_fatal() => await_death(),
         Err(_) => {
-            // The flag outlasts the claim, so that an abandoned pass is never requeued.
+            // Clear the deadline flag only after completing, so that an abandoned pass is never
+            // requeued.
             claimed.complete(reply);
             row.deadline_us().store(Deadline::NONE.0, Release);
         }
@@ -506,8 +517,8 @@ fn complete_timed(row: &WorkerRow, claimed: ClaimedCall<'_>, reply: Reply) {
     row.current().store(0, Relaxed);
 }
 
-/// The span of one run: at level `INFO` where the pass has a trace context, else at `TRACE`. Where nobody wants it, it
-/// costs one relaxed load.
+/// Enters the span of one attempt, at level `INFO` if the pass has a trace context and otherwise at
+/// `TRACE`. If that level is disabled, this costs one relaxed load.
 #[inline(always)]
 fn trace_pass(ring: &PassRing, call: Call, pass: PassId, attempt: u8) -> Option<EnteredSpan> {
     let is_wanted =
@@ -575,7 +586,7 @@ mod tests {
     use crate::passes::client::pass::Pass;
     use crate::passes::client::{ClientOptions, PassClient};
 
-    /// Writes down what happens to spans.
+    /// A subscriber that records span activity as text.
     struct Scribe(Arc<Mutex<String>>);
 
     struct Fields<'s>(&'s mut String);

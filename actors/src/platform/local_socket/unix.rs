@@ -9,7 +9,7 @@ use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
 use crate::platform::files::identity;
 
-/// Connections that wait to be accepted; the kernel may allow fewer.
+/// The length of the accept queue. The kernel may cap it.
 const BACKLOG: u32 = 4_096;
 
 /// The client's end of a connection.
@@ -22,7 +22,8 @@ pub type ServerStream = UnixStream;
 pub struct Listener {
     socket: UnixListener,
     path: PathBuf,
-    /// Another file may have the path by the time this is dropped.
+    /// The socket file's device and inode, because another file may replace it before the listener
+    /// is dropped.
     identity: Option<(u64, u64)>,
 }
 

@@ -87,7 +87,7 @@ struct Awa {
 }
 
 impl Awa {
-    /// Returns the options of the next job. Jobs go to the partitions in turn.
+    /// Returns the options of the next job. Jobs are assigned to partitions round-robin.
     fn next_options(&self) -> InsertOpts {
         let index = self.enqueued.replace(self.enqueued.get() + 1);
         let queue = self.partitions[index % self.partitions.len()].clone();

@@ -16,7 +16,7 @@ use crate::jobs::BATCH;
 pub const NODES: usize = 8;
 /// The number of keys. They fit into the caches of all nodes together, but not into one.
 pub const KEYS: usize = 2_000;
-/// The values that each node caches.
+/// The number of values that each node caches.
 pub const CACHE_SIZE: usize = 400;
 /// The exponent of the keys' Zipf distribution.
 const SKEW: f64 = 0.9;

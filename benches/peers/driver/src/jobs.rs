@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use tokio::sync::Notify;
 
-/// Jobs that are enqueued together.
+/// The number of jobs per enqueue batch.
 pub const BATCH: usize = 1_000;
 
-/// Arguments that are 256 bytes of JSON.
+/// Returns job arguments that encode to 256 bytes of JSON.
 pub fn arguments() -> String {
     "n".repeat(254)
 }
 
-/// The jobs that no handler has had yet.
+/// A countdown of the jobs that have not run yet.
 #[derive(Clone, Debug)]
 pub struct Left(Arc<(AtomicUsize, Notify)>);
 
@@ -26,7 +26,7 @@ impl Left {
         Self(Arc::new((AtomicUsize::new(jobs), Notify::new())))
     }
 
-    /// All that a handler does.
+    /// Counts one job. This is a handler's only work.
     pub fn count(&self) {
         if self.0.0.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.0.1.notify_one();
@@ -34,8 +34,8 @@ impl Left {
     }
 }
 
-/// Jobs a second, the worker of this side being idle: from before the first of them is enqueued until the
-/// database has the end of each.
+/// Measures jobs per second, from just before the first enqueue until every result is persisted.
+/// The library's worker must be idle at the start.
 pub async fn rate(
     jobs: usize,
     left: &Left,
@@ -45,7 +45,7 @@ pub async fn rate(
     let began = Instant::now();
     enqueue.await?;
     left.0.1.notified().await;
-    // The last handler has returned; its end is written soon.
+    // The last handler has returned, but its result may not be persisted yet.
     while unfinished().await? > 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -87,7 +87,7 @@ pub(crate) struct Plan {
 pub(crate) struct Measurement {
     /// Flows per second if the workload [is a rate](Workload::is_rate), and otherwise milliseconds.
     pub(crate) value: f64,
-    /// Per signal if the workload sends signals, and otherwise per flow.
+    /// The server's CPU time per signal if the workload sends signals, and otherwise per flow.
     pub(crate) server_cpu_ms: f64,
     pub(crate) flows: usize,
 }

@@ -9,7 +9,7 @@ use meshwork::prelude::*;
 use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 use serde::{Deserialize, Serialize};
 
-/// Batches on their way to the store at a time: one is encoded while another is committed.
+/// The number of concurrent enqueue batches, so that one is encoded while another is committed.
 const CALLERS: usize = 4;
 
 #[derive(Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub(crate) fn run(database: &str, jobs: usize) -> Result<()> {
     Ok(())
 }
 
-/// Jobs a second, on a node alone.
+/// Measures jobs per second on a single node.
 async fn measure(store: Store, jobs: usize) -> Result<f64> {
     let left = Left::new(jobs);
     let builder = Mesh::builder("bench").store(store).job(nothing).data(left.clone());

@@ -12,9 +12,9 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, S
 
 use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 
-/// Jobs that it fetches together; its default is 10.
+/// The number of jobs per fetch. apalis defaults to 10.
 const FETCH: usize = 1_000;
-/// How often it looks for jobs when it has found none.
+/// The poll interval of an idle worker.
 const POLL: Duration = Duration::from_millis(5);
 
 async fn nothing(_: String, left: Data<Left>) -> Result<(), BoxDynError> {
@@ -22,11 +22,12 @@ async fn nothing(_: String, left: Data<Left>) -> Result<(), BoxDynError> {
     Ok(())
 }
 
-/// Jobs a second over SQLite, with `synchronous` off, as its `setup` sets one of its connections.
+/// Measures jobs per second on SQLite. `synchronous` is off, which apalis's `setup` also sets on
+/// one of its connections.
 pub(super) async fn run_sqlite(file: &Path, jobs: usize) -> Result<f64> {
     let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
     let options = options.journal_mode(SqliteJournalMode::Wal).synchronous(SqliteSynchronous::Off);
-    // More are no faster, and get "database is locked" now and then.
+    // More connections are no faster, and occasionally fail with "database is locked".
     let pool = SqlitePoolOptions::new().max_connections(1).connect_with(options).await?;
     SqliteStorage::setup(&pool).await?;
     let config = apalis_sqlite::Config::default().queue("bench").batch_size(FETCH);
@@ -48,7 +49,7 @@ pub(super) async fn run_sqlite(file: &Path, jobs: usize) -> Result<f64> {
     rate(jobs, &left, enqueue, unfinished).await
 }
 
-/// Jobs a second over PostgreSQL.
+/// Measures jobs per second on PostgreSQL.
 pub(super) async fn run_postgres(url: &str, jobs: usize) -> Result<f64> {
     let pool = PgPoolOptions::new().connect(url).await?;
     PostgresStorage::setup(&pool).await?;

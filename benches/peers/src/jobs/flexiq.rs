@@ -9,10 +9,10 @@ use flexiq_core::{
 
 use meshwork_peers_driver::jobs::{BATCH, Left, arguments, rate};
 
-/// Jobs that it claims together, and that its worker runs at a time; its defaults are 1 and 4.
+/// The claim batch size and the worker's concurrency. flexiq defaults to 1 and 4.
 const CLAIM: usize = 256;
 
-/// Jobs a second. A commit is not synced to the disk: it sets `synchronous` to `NORMAL`.
+/// Measures jobs per second. flexiq sets `synchronous` to `NORMAL`, so commits are not fsynced.
 pub(super) async fn run(file: &Path, jobs: usize) -> Result<f64> {
     let file = file.to_str().context("the path is not valid UTF-8")?;
     let storage = StorageBackend::Sqlite(SqliteStorage::new(file)?);

@@ -25,7 +25,7 @@ impl TaskHandler for Nothing {
     }
 }
 
-/// Jobs a second, with the settings of its own benchmark of throughput.
+/// Measures jobs per second, with the settings of graphile_worker's own throughput benchmark.
 pub(super) async fn run(url: &str, jobs: usize) -> Result<f64> {
     let pool = PgPoolOptions::new().max_connections(100).connect(url).await?;
     let left = Left::new(jobs);
@@ -45,7 +45,7 @@ pub(super) async fn run(url: &str, jobs: usize) -> Result<f64> {
         }
         Ok(())
     };
-    // It deletes what has succeeded.
+    // graphile_worker deletes succeeded jobs.
     let unfinished = async || {
         let unfinished = "SELECT count(*) FROM graphile_worker._private_jobs";
         Ok(sqlx::query_scalar::<_, i64>(unfinished).fetch_one(&pool).await?.cast_unsigned())

@@ -42,7 +42,7 @@ impl Queue for Graphile {
     const UNFINISHED_SQL: &str = "SELECT FROM graphile_worker._private_jobs";
 
     async fn start(&mut self, plan: &Plan, url: &str) -> Result<()> {
-        // For no-op jobs, these are the settings of its own throughput benchmark.
+        // For no-op jobs, use the settings of graphile_worker's own throughput benchmark.
         let (connections, concurrency, local_queue, poll_ms) = match plan.workload {
             Workload::NoOp => (100, 500, 5_000, 5),
             _ => (10, SLOTS, 64, 1_000),

@@ -15,14 +15,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// Whether members also gossip between their probes, as `Config::new_lan` has it.
+/// Whether members also gossip between their probes, as they do with `Config::new_lan`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gossip {
     Periodic,
     None,
 }
 
-/// What a record of meshwork has of the same.
+/// A foca identity with the corresponding fields of a meshwork member record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Member {
     name: String,
@@ -53,7 +53,7 @@ enum Event {
     Timer { of: usize, timer: Timer<Member> },
 }
 
-/// What one call of a node asks for.
+/// The effects of one call into a node.
 #[derive(Default)]
 struct Effects {
     sent: Vec<(Member, Vec<u8>)>,
@@ -77,7 +77,7 @@ impl Runtime<Member> for &mut Effects {
     }
 }
 
-/// A member that crashed, and who has still to hear of it.
+/// A member's crash, and the members that have not learned of it yet.
 struct Crash {
     at: Duration,
     detected: Option<Duration>,
@@ -93,7 +93,7 @@ struct World<'a> {
     at: BTreeMap<SocketAddrV4, usize>,
     events: BTreeMap<(Duration, u64), Event>,
     planned: u64,
-    /// Nothing passes between these and the others.
+    /// Marks the nodes that are partitioned from the others.
     apart: Vec<bool>,
     crashes: BTreeMap<usize, Crash>,
     false_deaths: u64,
@@ -149,7 +149,7 @@ impl<'a> World<'a> {
         let (period, nodes) = (cluster.swim.protocol_period, cluster.nodes);
         let size = u32::try_from(nodes).ok().and_then(NonZeroU32::new).expect("some nodes");
         let mut config = Config::new_lan(size);
-        // Its settings for a local network are for a period of a second.
+        // foca's LAN settings assume a period of one second.
         let scaled = |time: Duration| time.mul_f64(period.as_secs_f64());
         let all = |it: PeriodicParams| PeriodicParams { frequency: scaled(it.frequency), ..it };
         config.periodic_gossip =
@@ -202,7 +202,7 @@ impl<'a> World<'a> {
         self.events.insert((self.now + after, self.planned), event);
     }
 
-    /// Has a node do something, and carries out what it asks for.
+    /// Calls `what` on a node, and executes the resulting effects.
     fn call(&mut self, host: usize, what: impl FnOnce(&mut Node, &mut Effects)) {
         let Some(node) = &mut self.nodes[host] else { return };
         let mut effects = Effects::default();
@@ -242,7 +242,7 @@ impl<'a> World<'a> {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
             self.now = next.key().0;
             match next.remove() {
-                // What it cannot use it says, and drops.
+                // foca drops unusable input and returns an error, which is ignored here.
                 Event::Datagram { to, bytes } => {
                     self.call(to, |node, effects| drop(node.handle_data(&bytes, effects)));
                 }
@@ -254,7 +254,8 @@ impl<'a> World<'a> {
         self.now = end;
     }
 
-    /// Lets time pass until all know all, for at most this number of periods. Who is still alone announces itself again.
+    /// Advances time until every member knows all others, for at most `periods` periods. A member
+    /// that knows no other announces itself again.
     fn until_full(&mut self, periods: u32, joining: bool) -> Option<Duration> {
         let (start, period) = (self.now, self.cluster.swim.protocol_period);
         let seed = self.nodes[0].as_ref().map(|node| node.identity().clone());
@@ -275,7 +276,7 @@ impl<'a> World<'a> {
         None
     }
 
-    /// Ends a member at random, but for the seed.
+    /// Crashes a random member other than the seed.
     fn crash(&mut self) {
         let up: Vec<usize> =
             (1..self.nodes.len()).filter(|host| self.nodes[*host].is_some()).collect();

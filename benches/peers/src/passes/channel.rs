@@ -13,19 +13,19 @@ use super::common::echo::ARG_BYTES;
 use super::common::pinning::as_worker;
 use super::common::scenario::Client;
 
-/// Messages that fit, as many as in the peer's rings.
+/// The channel's capacity, which equals that of the peer's rings.
 const CAPACITY: usize = 1_024;
 
 /// How a message carries its arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Payload {
-    /// On the heap, as the peer's benchmark sends them: arguments of any length.
+    /// Arguments of any length on the heap, as in the peer's benchmark.
     Vec,
-    /// In the message: of this length alone, and nothing to allocate.
+    /// Fixed-length arguments inside the message, which need no allocation.
     Array,
 }
 
-/// A message as a pass is, of the peer's shape.
+/// A message with the same shape as the peer's passes.
 enum Call {
     Vec { closure: u32, args: Vec<u8> },
     Array { closure: u32, args: [u8; ARG_BYTES] },
@@ -35,7 +35,7 @@ enum Call {
 pub(super) struct Channel {
     payload: Payload,
     sender: Option<SyncSender<Call>>,
-    /// What the channel had no room for.
+    /// The message to resend, because the channel was full.
     refused: Option<Call>,
     drained: Arc<Drained>,
     collected: u64,
@@ -48,7 +48,7 @@ pub(super) struct Channel {
 struct Drained(AtomicU64);
 
 impl Channel {
-    /// A channel, and a thread that takes what it brings.
+    /// Creates a channel and starts a thread that drains it.
     pub(super) fn open(payload: Payload) -> Result<Self> {
         let (sender, receiver) = sync_channel(CAPACITY);
         let drained = Arc::new(Drained::default());
@@ -95,7 +95,7 @@ impl Client for Channel {
         }
     }
 
-    /// Nothing comes back: what was drained counts.
+    /// Counts the drained messages, because the channel has no replies.
     #[inline]
     fn collect(&mut self) -> u64 {
         let drained = self.drained.0.load(Acquire);
@@ -113,7 +113,7 @@ impl Drop for Channel {
     fn drop(&mut self) {
         drop(self.sender.take());
         if let Some(thread) = self.thread.take() {
-            // It panics on nothing; a bench that ends does not care.
+            // The thread does not panic, and the benchmark is finished anyway.
             let _ = thread.join();
         }
     }

@@ -27,7 +27,7 @@ enum Worker {
 }
 
 impl Ours {
-    /// A fresh directory, a client of it, and a worker that sleeps and spins as it does by default.
+    /// Creates a fresh directory, a client, and a worker with the default spin policy.
     pub(super) fn open(place: Place) -> Result<Self> {
         let directory = shared_directory();
         let echoes = Echoes::join(directory.path());
@@ -43,7 +43,7 @@ impl Ours {
     }
 }
 
-/// A worker in this process.
+/// Starts a worker in this process.
 pub(super) fn start_worker(directory: &Path) -> WorkerThread {
     let registry = PassRegistry::new();
     echo::register(&registry);

@@ -22,14 +22,14 @@ use super::common::scenario::Client;
 use super::common::shared_directory;
 use super::worker::{self, WorkerSide};
 
-/// The arguments of a pass: all that fits beside its head of 10 bytes in a slot of 56.
+/// The size of a pass's arguments: a 56-byte slot minus the 10-byte header.
 pub(super) const ARG_BYTES: usize = 46;
 
-/// Slots of each ring, as in its own benchmark: twice what is in flight, so that no result is
-/// dropped for want of room.
+/// The number of slots per ring, as in the peer's own benchmark. It is twice the number of passes
+/// in flight, so that no result is dropped.
 const RING_SLOTS: usize = 1_024;
 
-/// Rows of the heartbeat table, as in its own benchmark.
+/// The number of heartbeat rows, as in the peer's own benchmark.
 const HEARTBEAT_ROWS: usize = 8;
 
 const ECHO: u32 = 1;
@@ -66,7 +66,8 @@ impl Paths {
 }
 
 impl Peer {
-    /// Fresh rings, made before the worker starts, since two that make them at once can crash.
+    /// Creates fresh rings and then starts the worker, because creating the rings concurrently can
+    /// crash.
     pub(super) fn open(place: Place) -> Result<Self> {
         let directory = shared_directory();
         let paths = Paths::of(directory.path());
@@ -100,13 +101,13 @@ fn ring(path: &Path) -> Result<Arc<dyn MessageTransport>> {
     Ok(Arc::new(ring))
 }
 
-/// A worker in this process.
+/// Starts a worker in this process.
 pub(super) fn start_worker(directory: &Path) -> Result<BackgroundScheduler> {
     pass_registry::register(ECHO, |args| Ok(args.to_vec()));
     start_scheduler(directory, HEARTBEAT_ROWS)
 }
 
-/// A scheduler, with `rows` rows for heartbeats.
+/// Starts a scheduler with `rows` heartbeat rows.
 pub(super) fn start_scheduler(directory: &Path, rows: usize) -> Result<BackgroundScheduler> {
     let Paths { submit, result, heartbeat } = Paths::of(directory);
     BackgroundScheduler::start(submit, result, heartbeat, RING_SLOTS, rows)

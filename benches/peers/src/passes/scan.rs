@@ -16,7 +16,7 @@ use super::peer::start_scheduler;
 pub(super) enum Occupied {
     /// Every row, each with a heartbeat.
     All,
-    /// One, as in the peer's own benchmark.
+    /// One row, as in the peer's own benchmark.
     One,
 }
 
@@ -38,12 +38,12 @@ impl Occupied {
     }
 }
 
-/// Nanoseconds of one of our scans.
+/// Returns the time of one meshwork scan, in nanoseconds.
 pub(super) fn ours_ns(slots: usize, occupied: Occupied) -> f64 {
     scan::scan_ns(slots, occupied.rows(slots))
 }
 
-/// Nanoseconds of one of the peer's scans.
+/// Returns the time of one of the peer's scans, in nanoseconds.
 pub(super) fn peer_ns(slots: usize, occupied: Occupied) -> Result<f64> {
     let directory = shared_directory();
     let scheduler = start_scheduler(directory.path(), slots)?;

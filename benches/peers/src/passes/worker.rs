@@ -23,7 +23,7 @@ pub(crate) struct Options {
     pub(super) directory: PathBuf,
 }
 
-/// Starts a process that works for a side, and waits until it has joined.
+/// Starts a worker process for `side`, and waits until it has joined.
 pub(super) fn start(side: WorkerSide, directory: &Path) -> Result<Process> {
     let side = side.to_possible_value().context("a side has a name")?;
     let args = ["pass-worker".into(), side.get_name().into(), directory.into()];

@@ -11,28 +11,31 @@ use crate::tags::Tags;
 use crate::time::Instant;
 use crate::wire::datagram::{Body, Sender, Writer};
 
-/// A load older than this is not passed on: the work that it speaks of is done or was stolen.
+/// The maximum age of a forwarded load report. The jobs in an older report have finished or been
+/// stolen.
 const LOAD_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// One datagram of this number has the record of its sender even if that is no news.
+/// One in this many datagrams carries the sender's record, even if that is unchanged.
 const OWN_RECORD_EVERY: u32 = 8;
 
-/// Members whose loads are looked up for one datagram, whether or not there is one to pass on.
+/// The maximum number of members checked for a load report per datagram, including those that have
+/// none.
 const LOADS_LOOKED_AT_MAX: usize = 64;
 
-/// What datagrams are made of: this node's record and load, news, and the loads of others.
+/// Builds datagrams from this node's record and load, the queued updates, and other members' loads.
 #[derive(Debug)]
 pub(super) struct Composer {
     pub(super) me: Member,
-    /// Until then that is news, and in every datagram.
+    /// Until this time, every datagram includes this node's record.
     news_until: Instant,
-    /// Datagrams that were written.
+    /// The number of datagrams written.
     written: u32,
     pub(super) load: Option<Load>,
     pub(super) loads: LoadTable,
     pub(super) queue: Queue,
     load_cursor: Option<NodeId>,
-    /// Whether the receiver is told what it has to refute.
+    /// Whether each datagram carries any accusation against its receiver (Lifeguard's buddy
+    /// system).
     pub(super) has_buddy: bool,
 }
 
@@ -40,13 +43,13 @@ pub(super) struct Composer {
 #[derive(Debug)]
 pub(super) struct Outgoing<'a> {
     pub(super) receiver: &'a NodeId,
-    /// The generation that is spoken to, where it has said so.
+    /// The receiver's generation, if the receiver has stated it.
     pub(super) receiver_generation: Option<Generation>,
     pub(super) body: Body,
     pub(super) news: Piggyback,
 }
 
-/// How much a datagram carries beside its body and the records of the two who speak.
+/// The gossip that a datagram carries besides its body and the records of its sender and receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Piggyback {
     All,
@@ -68,14 +71,17 @@ impl Composer {
         }
     }
 
-    /// This node's own record has changed, and is news until then.
+    /// Sets this node's record, and includes it in every datagram until `news_until`.
     pub(super) fn set_me(&mut self, me: Member, news_until: Instant) {
         (self.me, self.news_until) = (me, news_until);
     }
 
-    /// Writes a datagram: first the receiver's own record if it should refute or obey it, then this
-    /// node's record, where it is news or may not be known, then news, each sent at most
-    /// `limit` times, then loads. This node's load has its bytes reserved.
+    /// Encodes a datagram.
+    ///
+    /// The receiver's record comes first, if the receiver must refute it or has been superseded.
+    /// This node's record follows, if it changed recently or may be unknown. Then come the queued
+    /// updates, each sent at most `limit` times, and the load reports. Space is reserved for this
+    /// node's own load.
     pub(super) fn compose(
         &mut self,
         now: Instant,
@@ -88,7 +94,7 @@ impl Composer {
         if let Some(record) = peers.get(outgoing.receiver).filter(|_| self.has_buddy) {
             let outlived = outgoing.receiver_generation.is_some_and(|g| g < record.generation);
             if record.state != MemberState::Alive || outlived {
-                // Its tags are known to itself.
+                // The receiver already knows its own tags.
                 writer.update(&Member { tags: Tags::default(), ..record.clone() });
             }
         }
@@ -96,7 +102,7 @@ impl Composer {
             peers.get(outgoing.receiver).is_some_and(|it| it.state == MemberState::Alive)
                 && outgoing.news == Piggyback::All
                 && now >= self.news_until;
-        // Now and then all the same: somebody may have missed it.
+        // Resend the record periodically, in case a member missed it.
         if !is_known || self.written.is_multiple_of(OWN_RECORD_EVERY) {
             writer.update(&self.me);
         }
@@ -112,7 +118,8 @@ impl Composer {
         writer.finish()
     }
 
-    /// Adds loads of others while there is room, going on where the last datagram stopped.
+    /// Adds other members' load reports while they fit, continuing from where the last datagram
+    /// stopped.
     fn pass_on_loads(
         &mut self,
         now: Instant,

@@ -7,57 +7,59 @@ use crate::load::Load;
 use crate::membership::{Changed, Heard, Verdict};
 use crate::wire::datagram::{Addressee, Datagram, Sender};
 
-/// What the detector is told.
+/// An input to the failure detector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Begin to probe, at a random point within the first period. Once, at first.
+    /// Start probing at a random point within the first period. Sent once, at startup.
     Start,
     /// This node's own load, for the datagrams built from now on. It may come before
     /// [`Input::Start`].
     Load(Load),
     /// Records that changed in the member table.
     Changed(Changed),
-    /// A datagram arrived. Bodies that are not about membership are ignored; the records and loads
-    /// that it carries are heard all the same.
+    /// A datagram arrived. A body unrelated to membership is ignored, but its piggybacked records
+    /// and loads are still processed.
     Datagram {
-        /// The address that it came from.
+        /// The source address.
         from: SocketAddr,
-        /// The datagram, opened.
+        /// The decrypted and decoded datagram.
         datagram: Datagram,
     },
     /// The result of an [`Effect::StreamPing`].
     StreamPinged {
-        /// The number of the effect.
+        /// The id of the effect.
         id: u64,
         /// The node that answered, if any did.
         by: Option<Sender>,
     },
-    /// Tell several members that this node leaves, and stop probing. Each further one tells others.
+    /// Notify several members that this node is leaving, and stop probing. Repeating this input
+    /// picks new recipients at random.
     Leave,
 }
 
-/// What the detector asks of its surroundings.
+/// An action that the failure detector requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send this message as one datagram.
     Transmit {
-        /// The address to send it to.
+        /// The destination address.
         to: SocketAddr,
-        /// The node that it is for.
+        /// The intended recipient.
         addressee: Addressee,
-        /// As [`Writer::finish`](crate::wire::datagram::Writer::finish) made it.
+        /// The output of [`Writer::finish`](crate::wire::datagram::Writer::finish).
         message: Vec<u8>,
     },
-    /// Tell members what was heard.
+    /// Forward received records and loads to the member table.
     Heard(Heard),
-    /// Tell members the outcome of a probe or of a suspicion.
+    /// Report the outcome of a probe or a suspicion to the member table.
     Verdict(Verdict),
-    /// Tell members that nobody answers this node, or that somebody does again.
+    /// Notify the member table that this node has become isolated (`true`) or has reconnected
+    /// (`false`).
     Isolated(bool),
     /// Send a [`Request::Ping`](crate::wire::stream::Request::Ping) to the target by stream; the
     /// result comes back as [`Input::StreamPinged`].
     StreamPing {
-        /// The number of the request, repeated in its result.
+        /// The id of the request, repeated in its result.
         id: u64,
         /// The gossip address of the target.
         to: SocketAddr,
@@ -66,32 +68,33 @@ pub enum Effect {
     },
 }
 
-/// What the detector has counted since it was made.
+/// The detector's cumulative counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Probes begun.
+    /// Probes started.
     pub probes: u64,
-    /// Probes that the target answered, by whatever way.
+    /// Probes that the target answered, directly, indirectly or over TCP.
     pub probes_answered: u64,
-    /// Probes answered by stream alone: datagrams to that member are lost.
+    /// Probes answered only over TCP, which means that datagrams to the member are being lost.
     pub probes_answered_by_stream: u64,
     /// Probes that nobody answered.
     pub probes_failed: u64,
-    /// Those of them that accused a member.
+    /// Failed probes that led to an accusation.
     pub accusations: u64,
-    /// Those of them that accused nobody, for no other member was heard of meanwhile either.
+    /// Failed probes that led to no accusation, because no other member replied either.
     pub accusations_withheld: u64,
     /// Rounds that accused nobody because this node's own timers were late.
     pub rounds_voided: u64,
     /// Pings meant for another id.
     pub pings_misaddressed: u64,
-    /// Pings of strangers left unanswered because there were too many.
+    /// Pings from unknown peers that were left unanswered because of the rate limit.
     pub stranger_replies_withheld: u64,
-    /// Indirect probes not made: of a stranger, or too many at once.
+    /// Rejected requests for indirect probes, because the peer was unknown or too many were in
+    /// flight.
     pub relays_refused: u64,
-    /// Answers that no pending probe asked for.
+    /// Replies that matched no pending probe.
     pub answers_unexpected: u64,
-    /// Datagrams that this very generation had sent.
+    /// Received datagrams that this node itself had sent, in its current generation.
     pub echoes: u64,
 }

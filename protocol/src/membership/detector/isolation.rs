@@ -3,21 +3,22 @@
 //! If neither the probed members nor the indirect probers reply, it is more likely that this node
 //! cannot send or receive than that all the others are dead. The node therefore suspects itself
 //! first. It accuses no member until it has tried several, then reports itself as isolated, and
-//! does not gossip the deaths that it infers in the meantime. Once it is reachable again, those
-//! members get the time to refute that they missed.
+//! does not gossip the deaths that it infers in the meantime. Once it is reachable again, it
+//! extends its suspicions by the duration of the isolation.
 
 use crate::time::Instant;
 
-/// Probes in a row without a word of anybody after which a node takes itself to be isolated.
+/// The number of consecutive probes without a reply from any member after which a node considers
+/// itself isolated.
 const SILENT_PROBES: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// When somebody last answered this node.
+    /// When this node last received a reply.
     answered_at: Option<Instant>,
-    /// Probes that have ended since without a word of anybody.
+    /// The number of probes that have failed in silence since the last reply.
     silent: u32,
-    /// Since when this node is isolated, if it is.
+    /// When the current isolation started, if any.
     since: Option<Instant>,
 }
 
@@ -26,23 +27,24 @@ impl Isolation {
         self.since.is_some()
     }
 
-    /// Whether it may be isolated, and is to know soon.
+    /// Returns whether this node is or may be isolated.
     pub(super) fn is_doubtful(&self) -> bool {
         self.silent > 0 || self.is_isolated()
     }
 
-    /// Somebody has answered; returns since when nobody had, if that was an isolation.
+    /// Records a reply. If this ends an isolation, returns the time at which it started.
     pub(super) fn answered(&mut self, now: Instant) -> Option<Instant> {
         (self.answered_at, self.silent) = (Some(now), 0);
         self.since.take()
     }
 
-    /// Whether nobody has answered since then.
+    /// Returns whether no reply has arrived since `then`.
     pub(super) fn is_silent_since(&self, then: Instant) -> bool {
         self.answered_at.is_none_or(|at| at < then)
     }
 
-    /// A probe has ended without a word of anybody; returns whether the node is isolated from now on.
+    /// Records a probe during which no member replied. Returns `true` if the node has just become
+    /// isolated.
     pub(super) fn unanswered(&mut self, now: Instant) -> bool {
         self.silent += 1;
         let begins = self.silent >= SILENT_PROBES && self.since.is_none();
@@ -52,7 +54,7 @@ impl Isolation {
         begins
     }
 
-    /// Time in which this node stood still is no silence of others.
+    /// Resets the count of silent probes after a local stall, which says nothing about the peers.
     pub(super) fn void(&mut self) {
         self.silent = 0;
     }

@@ -9,7 +9,7 @@ use crate::id::NodeId;
 use crate::member::{Member, MemberState};
 use crate::membership::records::Records;
 
-/// The records of all but this node, by id.
+/// The records of all other members, by id.
 #[derive(Debug, Default)]
 pub(super) struct Others {
     pub(super) records: Records,
@@ -22,12 +22,12 @@ impl Others {
         self.by_id.get(id).map(|member| &**member)
     }
 
-    /// Whether it is known and thought to take part.
+    /// Returns whether `id` is an alive or suspected member.
     pub(super) fn is_present(&self, id: &NodeId) -> bool {
         self.get(id).is_some_and(Member::is_present)
     }
 
-    /// How many are present.
+    /// Returns the number of present members.
     pub(super) fn present(&self) -> usize {
         self.present
     }
@@ -38,20 +38,20 @@ impl Others {
         self.by_id.insert(member.id.clone(), self.records.keep(member));
     }
 
-    /// Returns whether it was present.
+    /// Removes a member, and returns whether it was present.
     pub(super) fn remove(&mut self, id: &NodeId) -> bool {
         let was_present = self.by_id.remove(id).is_some_and(|member| member.is_present());
         self.present -= usize::from(was_present);
         was_present
     }
 
-    /// Those that are suspected.
+    /// Returns the suspected members.
     pub(super) fn suspects(&self) -> impl Iterator<Item = &Member> {
         let members = self.by_id.values().map(|member| &**member);
         members.filter(|member| member.state == MemberState::Suspect)
     }
 
-    /// All ids, from the one after `start` on, and then those up to it.
+    /// Iterates over all ids, beginning after `start` and wrapping around.
     pub(super) fn round_from(&self, start: Option<&NodeId>) -> impl Iterator<Item = &NodeId> {
         let after = start.map_or(Bound::Unbounded, Bound::Excluded);
         let late = self.by_id.range::<NodeId, _>((after, Bound::Unbounded));
@@ -59,7 +59,7 @@ impl Others {
         late.chain(early.into_iter().flatten()).map(|(id, _)| id)
     }
 
-    /// Up to `count` alive ones at random, without `but`.
+    /// Chooses up to `count` random alive members, excluding `but`.
     pub(super) fn choose(
         &self,
         rng: &mut fastrand::Rng,

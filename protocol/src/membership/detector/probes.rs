@@ -12,33 +12,35 @@ use crate::member::{GenerationAt, Member};
 use crate::time::Instant;
 use crate::wire::datagram::Sender;
 
-/// Probes that may be in flight: with round trips of up to [`CONNECT_TIMEOUT`] one lasts for 30 default periods at
-/// most. Over shorter periods, a ping beyond these is sent, and proves nothing.
+/// The maximum number of probes in flight.
+///
+/// With round trips of up to [`CONNECT_TIMEOUT`], a probe lasts at most 30 default periods. With
+/// shorter periods, pings over this limit are still sent, but lead to no verdict.
 const PROBES_MAX: usize = 32;
 
-/// Pings that are remembered, so that late answers tell how far a member is.
+/// The number of pings remembered, so that late acks still yield round-trip times.
 const PINGS_MAX: usize = 2 * PROBES_MAX;
 
-/// A member that was pinged, and has not answered.
+/// A probe that has not been answered yet.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
     pub(super) target: NodeId,
     pub(super) process: GenerationAt,
     pub(super) incarnation: Incarnation,
     pub(super) began: Instant,
-    /// When others are asked; `None` once they were.
+    /// When to start the indirect probes, or `None` once they have started.
     pub(super) indirect_at: Option<Instant>,
-    /// When it is given up.
+    /// When the probe times out.
     pub(super) ends: Instant,
     pub(super) stream: Option<u64>,
     pub(super) helpers: usize,
     pub(super) nacks: usize,
-    /// Whether it refused a stream, or took none.
+    /// Whether the TCP ping has failed.
     is_stream_failed: bool,
 }
 
 impl Probe {
-    /// It need not last until its time is over once all that were asked have no answer, and a stream has found none.
+    /// Fails the probe early if every indirect prober has sent a nack and the TCP ping has failed.
     pub(super) fn end_if_decided(&mut self, now: Instant) {
         if self.helpers > 0 && self.nacks == self.helpers && self.is_stream_failed {
             self.ends = self.ends.min(now);
@@ -46,7 +48,7 @@ impl Probe {
     }
 }
 
-/// All that are in flight, by the numbers of their pings.
+/// The probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     by_seq: BTreeMap<u32, Probe>,
@@ -55,8 +57,11 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Notes that `target` is pinged. It has half a `period` to answer, or the time that `answers` take, if that is
-    /// more; then by others as long again, or twice that time.
+    /// Records a ping to `target`.
+    ///
+    /// The direct ping times out after half a `period`, or after the round-trip timeout `answers`
+    /// if that is longer. Indirect probes then get the rest of the period, and at least twice
+    /// `answers`.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -89,21 +94,25 @@ impl Probes {
         self.by_seq.insert(seq, probe);
     }
 
-    /// The last one that began, if it is in flight.
+    /// Returns the latest probe, if it is still in flight.
     pub(super) fn latest(&self) -> Option<(u32, &NodeId)> {
         self.by_seq.get(&self.latest).map(|probe| (self.latest, &probe.target))
     }
 
-    /// How long `by` took to answer this ping, also if it was given up. What took longer than a connection may is left
-    /// out: `by` is not far, but stood still, and if that counted, its death would be noticed minutes late.
+    /// Returns how long `by` took to answer ping `seq`, even if the probe has timed out.
+    ///
+    /// Times above the connect timeout are ignored. They indicate a stall rather than distance, and
+    /// would delay detecting the member's death by minutes.
     pub(super) fn round_trip(&mut self, now: Instant, seq: u32, by: &NodeId) -> Option<Duration> {
         let at = self.pings.iter().position(|(known, target, _)| (*known, target) == (seq, by))?;
         let (_, _, sent) = self.pings.remove(at)?;
         Some(now.saturating_since(sent)).filter(|took| *took <= CONNECT_TIMEOUT)
     }
 
-    /// An answer ends the probe if it comes from the probed id. An older generation than the probed one
-    /// proves nothing; a newer one means that the probed generation is over, which its own record tells.
+    /// Completes probe `seq` if the reply is from its target, and returns whether it did.
+    ///
+    /// A reply from an older generation is ignored. A reply from a newer one is accepted, because
+    /// that generation's record supersedes the probed one.
     pub(super) fn answered(&mut self, seq: u32, by: &Sender) -> bool {
         let is_answer = self.by_seq.get(&seq).is_some_and(|probe| {
             probe.target == by.node && probe.process.generation <= by.generation
@@ -111,12 +120,12 @@ impl Probes {
         is_answer && self.by_seq.remove(&seq).is_some()
     }
 
-    /// The probe that this stream was opened for.
+    /// Returns the sequence number of the probe that the TCP ping `id` belongs to.
     pub(super) fn of_stream(&self, id: u64) -> Option<u32> {
         self.by_seq.iter().find(|(_, probe)| probe.stream == Some(id)).map(|(seq, _)| *seq)
     }
 
-    /// Nobody answered on this stream.
+    /// Records that the TCP ping `id` has failed.
     pub(super) fn stream_failed(&mut self, now: Instant, id: u64) {
         if let Some(probe) = self.of_stream(id).and_then(|seq| self.by_seq.get_mut(&seq)) {
             probe.is_stream_failed = true;
@@ -128,7 +137,7 @@ impl Probes {
         self.by_seq.get_mut(&seq)
     }
 
-    /// A probe that others are to help with by now.
+    /// Returns a probe whose indirect phase is due, and marks that phase as started.
     pub(super) fn take_indirect(&mut self, now: Instant) -> Option<(u32, Probe)> {
         let is_due = |probe: &Probe| probe.indirect_at.is_some_and(|at| at <= now);
         let (seq, probe) = self.by_seq.iter_mut().find(|(_, probe)| is_due(probe))?;
@@ -136,7 +145,7 @@ impl Probes {
         Some((*seq, probe.clone()))
     }
 
-    /// A probe that is to be given up by now.
+    /// Removes and returns a probe that has timed out.
     pub(super) fn take_failed(&mut self, now: Instant) -> Option<Probe> {
         let seq = *self.by_seq.iter().find(|(_, probe)| probe.ends <= now)?.0;
         self.by_seq.remove(&seq)
@@ -146,7 +155,7 @@ impl Probes {
         self.by_seq.values().map(|probe| probe.indirect_at.unwrap_or(probe.ends)).min()
     }
 
-    /// Gives up those of `id`, but for one of this very record.
+    /// Cancels the probes of `id`, except those of the exact record `but`.
     pub(super) fn forget(&mut self, id: &NodeId, but: Option<&Member>) {
         let is_of = |probe: &Probe, member: &Member| {
             (probe.process, probe.incarnation) == (member.generation_at(), member.incarnation)
@@ -155,7 +164,7 @@ impl Probes {
             .retain(|_, probe| probe.target != *id || but.is_some_and(|but| is_of(probe, but)));
     }
 
-    /// Nothing that was sent so far proves anything.
+    /// Discards all probes and pings, so that they lead to no verdict or measurement.
     pub(super) fn clear(&mut self) {
         self.by_seq.clear();
         self.pings.clear();

@@ -13,11 +13,11 @@ use crate::time::Instant;
 pub(super) struct Asker {
     pub(super) id: NodeId,
     pub(super) addr: SocketAddr,
-    /// The number of its request, repeated in every answer to it.
+    /// The sequence number of the request, which every reply repeats.
     pub(super) seq: u32,
 }
 
-/// The indirect probes in flight, by the number of the ping that each sent.
+/// The indirect probes in flight, by ping sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     by_seq: BTreeMap<u32, Relay>,
@@ -27,17 +27,19 @@ pub(super) struct Relays {
 struct Relay {
     asker: Asker,
     target: NodeId,
-    /// When the asker is told that there is no answer so far; `None` once it was.
+    /// When to send a nack to the requester, or `None` once it was sent.
     nack_at: Option<Instant>,
     ends: Instant,
 }
 
 impl Relays {
-    /// Notes that ping `seq` was sent to `target` for `asker`; returns whether there was room.
+    /// Records that ping `seq` is sent to `target` on behalf of `asker`. Returns `false` if too
+    /// many are in flight.
     ///
-    /// The asker hears of silence while its own round still lasts: a fifth of a `period` leaves the
-    /// rest of the second half for two trips. A late answer is relayed up to a period's end, and for twice the time
-    /// that the target's `answers` take.
+    /// The nack must arrive before the requester's probe times out. Sending it after a fifth of a
+    /// `period` leaves the rest of the probe's second half for two network trips. A late ack is
+    /// still relayed for one period, or for twice the target's round-trip timeout `answers` if that
+    /// is longer.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -55,13 +57,13 @@ impl Relays {
         true
     }
 
-    /// Ends the probe that `by` answered.
+    /// Completes the probe that `by` answered, and returns its requester.
     pub(super) fn answered(&mut self, seq: u32, by: &NodeId) -> Option<Asker> {
         self.by_seq.get(&seq).filter(|relay| relay.target == *by)?;
         self.by_seq.remove(&seq).map(|relay| relay.asker)
     }
 
-    /// Drops what has ended, and names those who are to be told that there is no answer so far.
+    /// Removes expired probes, and returns the requesters whose nack is due.
     pub(super) fn silent(&mut self, now: Instant) -> Vec<Asker> {
         let mut due = Vec::new();
         self.by_seq.retain(|_, relay| {

@@ -10,7 +10,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Puts a new member at a random place among those still to be probed.
+    /// Inserts a new member at a random position among those still to be probed.
     pub(super) fn insert(&mut self, rng: &mut fastrand::Rng, id: NodeId) {
         let at = rng.usize(self.next..=self.order.len());
         self.order.insert(at, id);
@@ -25,7 +25,7 @@ impl Round {
         }
     }
 
-    /// Any present member.
+    /// Returns a random present member.
     pub(super) fn any(&self, rng: &mut fastrand::Rng) -> Option<NodeId> {
         rng.choice(&self.order).cloned()
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::{Generation, NodeId, Owner};
 use crate::limits::SILENT_PINGS;
 
-/// The unanswered pings in a row of each member.
+/// The number of consecutive unanswered pings for each member.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
     misses: BTreeMap<NodeId, (Generation, u32)>,

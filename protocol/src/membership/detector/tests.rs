@@ -54,7 +54,7 @@ fn from(member: &Member, body: Body) -> Datagram {
     Datagram { from, body, updates: Vec::new(), loads: Vec::new() }
 }
 
-/// A detector that knows `peers`, with its news of them already spread, and its period at 100 ms.
+/// Returns a detector with a period of 100 ms that knows `peers` and has no pending updates.
 fn detector(peers: &[Member]) -> Detector {
     let config = SwimConfig { protocol_period: PERIOD, ..SwimConfig::default() };
     let mut detector = Detector::new(config, member("me", 1), 1);
@@ -62,7 +62,7 @@ fn detector(peers: &[Member]) -> Detector {
     for peer in peers {
         detector.composer.queue.forget(&peer.id);
     }
-    // They have answered before, and are near.
+    // Give every peer a short measured round-trip time.
     for peer in peers {
         detector.round_trips.observe(&peer.id, Duration::from_millis(1));
     }
@@ -70,14 +70,14 @@ fn detector(peers: &[Member]) -> Detector {
     detector
 }
 
-/// What a detector sent and told, its messages decoded.
+/// An effect of the detector, with any datagram decoded.
 #[derive(Debug, PartialEq, Eq)]
 enum Out {
     Sent(SocketAddr, Body),
     Other(Effect),
 }
 
-/// All but those that only tell news.
+/// Returns the sent datagrams, except those that carry only gossip.
 fn datagrams(detector: &mut Detector) -> Vec<(SocketAddr, Datagram)> {
     let mut datagrams = all_datagrams(detector);
     datagrams.retain(|(_, datagram)| datagram.body != Body::Updates);
@@ -195,7 +195,7 @@ fn who_hears_nobody_suspects_itself_before_it_accuses_others_and_tells_nobody_of
     let now = detector.period_at.unwrap();
     detector.handle_changed(now, changed(&[with(&peers[0], 0, MemberState::Suspect)]));
     assert_eq!(detector.queued_updates(), 0);
-    // Any answer ends it, also one that comes late.
+    // Any reply ends the isolation, even a late one.
     detector.handle_datagram(now, addr(20), from(&peers[1], Body::Ack { seq: 0 }));
     assert!(outs(&mut detector).contains(&Out::Other(Effect::Isolated(false))));
 }
@@ -217,7 +217,7 @@ fn confirmations_shorten_a_suspicion() {
     assert_eq!(ends, [6.0, 3.5, 2.04, 1.0]);
 }
 
-/// Each of a flood of accusations would else move all later ones further away.
+/// Without a cap, every accusation in a flood would further delay all later suspicions.
 #[test]
 fn however_many_were_accused_the_next_suspicion_begins_soon() {
     let (a, b) = (member("a", 10), member("b", 20));
@@ -426,9 +426,9 @@ fn news_is_told_between_pings_while_there_is_any() {
         }
         assert!(told < 30, "it ends");
     }
-    // As often as an update is sent at all; the suspect itself hears of it each time.
+    // The update is sent up to its retransmit limit. Datagrams to the suspect always include it.
     assert!(told >= 8, "{told}");
-    // Who hears it from others need not tell them.
+    // Receiving an update from a peer counts as sending it once.
     detector.handle_changed(now, changed(&[with(&peers[2], 1, MemberState::Alive)]));
     let mut heard = from(&peers[0], Body::Updates);
     heard.updates = vec![with(&peers[2], 1, MemberState::Alive)];
@@ -499,7 +499,7 @@ fn who_is_dead_here_accuses_nobody_until_it_has_refuted_that() {
     detector.handle_changed(ms(2), changed(&[with(&dead, 1, MemberState::Alive)]));
     detector.handle_datagram(ms(3), addr(30), of("dead"));
     assert_eq!(heard(&mut detector), ["a", "b", "me"]);
-    // That others are certain is no news where the suspicion stands.
+    // A death report changes nothing if the member is already suspected.
     detector.handle_changed(ms(4), changed(&[with(&b, 0, MemberState::Suspect)]));
     detector.handle_datagram(ms(5), addr(30), of("dead"));
     assert_eq!(heard(&mut detector), ["a", "me"]);
@@ -552,7 +552,7 @@ fn a_member_that_is_not_alive_hears_so_first_in_every_datagram() {
         let (_, ack) = datagrams(&mut detector).remove(0);
         assert_eq!(ack.updates[..2], [said, member("me", 1)]);
     }
-    // A generation that a newer one has outlived hears of the newer.
+    // A superseded generation is sent the newer generation's record.
     let newer = Member { generation: Generation(2), gossip: addr(11), ..a.clone() };
     let mut detector = detector(std::slice::from_ref(&newer));
     detector.handle_datagram(ms(1), a.gossip, from(&a, Body::Ping { seq: 1, to: id("me") }));
@@ -586,7 +586,7 @@ fn a_node_that_was_stalled_accuses_nobody_and_gives_suspects_its_lost_time() {
     detector.handle_changed(ms(100), changed(&[with(&b, 0, MemberState::Suspect)]));
     detector.handle_timeout(ms(100));
     outs(&mut detector);
-    // The probe's half was due at 150 ms; the node wakes three seconds later.
+    // The indirect probes were due at 150 ms, but the node wakes three seconds later.
     detector.handle_timeout(ms(3_150));
     let told = outs(&mut detector);
     assert!(told.iter().all(|out| matches!(out, Out::Sent(..))), "{told:?}");
@@ -741,8 +741,8 @@ fn any_body() -> impl Strategy<Value = Body> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whatever comes, in whatever order, at whatever time: no panic, every message in budget, and
-    /// a wake-up always set.
+    /// For any inputs, order and timing, the detector does not panic, keeps every datagram within
+    /// the size limit, and always has a timer set.
     #[test]
     fn no_input_breaks_it(
         inputs in proptest::collection::vec(

@@ -9,23 +9,23 @@ use crate::tags::Tags;
 use crate::wire::datagram::Sender;
 use crate::wire::stream::{Request, Response, StreamError};
 
-/// What a stream is connected to.
+/// The destination of a dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// As the operator wrote it: a host name or address, with a port.
+    /// A seed as configured: a host name or address, with a port.
     Seed(String),
     /// A member's gossip port.
     Addr(SocketAddr),
 }
 
-/// Why a dial brought no response. Nothing is known of the other side's state.
+/// The reason why a dial got no response. The peer's state is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The name has no address.
+    /// The host name could not be resolved.
     #[error("failed to resolve the host name: {0}")]
     Unresolved(String),
-    /// No connection.
+    /// Connecting failed.
     #[error("failed to connect: {0}")]
     Unreachable(String),
     /// No response in time.
@@ -34,64 +34,65 @@ pub enum DialError {
     /// The peer closed the stream before it responded.
     #[error("the peer closed the connection")]
     Closed,
-    /// The peer said something that has no place here.
+    /// The peer violated the protocol.
     #[error(transparent)]
     Stream(#[from] StreamError),
 }
 
-/// What members are told.
+/// An input to the member table's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Announce this node to the detector and dial the seeds. Once, at first.
+    /// Announce this node to the detector and dial the seeds. Sent once, at startup.
     Start,
-    /// What datagrams said.
+    /// Records and load reports from incoming datagrams.
     Heard(Heard),
-    /// The outcome of a probe or of a suspicion. It applies only to the very record that was probed.
+    /// The outcome of a probe or of a suspicion. It applies only to the exact record that was
+    /// probed.
     Verdict(Verdict),
     /// A peer's request. It is answered by [`Effect::Respond`] or [`Effect::Decline`] of the same
     /// `id`, at once or within [`ADMISSION_WAIT`](crate::limits::ADMISSION_WAIT).
     Request {
         /// A number of the caller's choice, repeated in the response.
         id: u64,
-        /// The peer, as its greeting named it.
+        /// The peer, as identified in the handshake.
         from: Sender,
         /// The request.
         request: Request,
     },
-    /// The result of an [`Effect::Dial`]. One that is not awaited is ignored.
+    /// The result of an [`Effect::Dial`]. It is ignored if the dial is no longer pending.
     Response {
-        /// The number of the effect.
+        /// The id of the effect.
         id: u64,
-        /// The response and who gave it.
+        /// The responding node and its response.
         result: Result<(Sender, Response), DialError>,
     },
     /// This node has registered the generation that [`Effect::GenerationTooLow`] asked for, or a
     /// higher one: join again with it.
     GenerationChanged(Generation),
-    /// Nobody answers this node, or somebody does again.
+    /// This node has become isolated (`true`) or has reconnected (`false`).
     Isolated(bool),
-    /// This node has other tags from now on.
+    /// Replace this node's tags.
     SetTags(Tags),
     /// More seeds (host names or addresses, with a port), dialled at once.
     JoinSeeds(Vec<String>),
     /// The store lists these leases, with their gossip addresses.
     Listed(Vec<(Owner, SocketAddr)>),
-    /// Leave. Nothing is dialled, asked or answered afterwards.
+    /// Leave the mesh. Afterwards the node neither sends nor answers requests.
     Leave,
 }
 
-/// What members ask of their surroundings.
+/// An action that the member table's state machine requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Tell the detector.
+    /// Send changed records to the detector.
     Changed(Changed),
-    /// Tell those who follow the membership. The first is this node's own joining.
+    /// Publish an event to subscribers. The first event is this node's own join.
     Event(MembershipEvent),
-    /// A present member's load is news.
+    /// Publish a new load report of a present member.
     Load(LoadReport),
     /// Send this request by stream; the result comes back as [`Input::Response`].
     Dial {
-        /// The number of the request, repeated in its result.
+        /// The id of the request, repeated in its result.
         id: u64,
         /// The address or name to connect to.
         to: Target,
@@ -100,56 +101,57 @@ pub enum Effect {
     },
     /// Answer a peer's request.
     Respond {
-        /// The number of the [`Input::Request`].
+        /// The id of the [`Input::Request`].
         id: u64,
         /// The response.
         response: Response,
     },
-    /// Close a peer's request without a response; it will ask again.
+    /// Close a peer's request without a response. The peer will retry.
     Decline {
-        /// The number of the [`Input::Request`].
+        /// The id of the [`Input::Request`].
         id: u64,
     },
-    /// The mesh knows a generation of this name that is not older: register at least this one, and
-    /// tell it by [`Input::GenerationChanged`].
+    /// The mesh knows an equal or newer generation of this name. Register a higher one, and report
+    /// it with [`Input::GenerationChanged`].
     GenerationTooLow {
-        /// The lowest generation that will do.
+        /// The lowest acceptable generation.
         at_least: Generation,
     },
     /// A member has admitted this generation.
     Joined,
     /// Every seed leads to this node itself, so there is no other node to join yet.
     OwnSeed,
-    /// A live node has this name: this one must stop. Nothing follows.
+    /// Another live node has this name, so this node must stop. No further effects follow.
     Refused {
         /// The address at which that node answered.
         holder: SocketAddr,
     },
-    /// A seed does not answer. Told once an outage; it is tried again indefinitely.
+    /// A seed does not answer. This is reported once per outage, and the seed is retried
+    /// indefinitely.
     SeedUnreachable {
-        /// As the operator wrote it.
+        /// The seed as configured.
         seed: String,
-        /// Why the last dial brought no response.
+        /// The error of the last dial.
         error: DialError,
     },
 }
 
-/// What members have counted since they were made.
+/// The cumulative counters of the member table's state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
     /// Times that this node refuted an accusation.
     pub refutations: u64,
-    /// Members that this node accused and that refuted it.
+    /// Accusations by this node that the accused member refuted.
     pub false_alarms: u64,
-    /// Records that no member could have: no usable address.
+    /// Records rejected as invalid, such as those without a usable address.
     pub records_unusable: u64,
     /// Records and newcomers turned away because the table is full of present members.
     pub table_full: u64,
-    /// State exchanges that brought a response.
+    /// State exchanges that got a response.
     pub syncs: u64,
-    /// Newcomers that were told that their name is taken.
+    /// Newcomers rejected because their name was taken.
     pub newcomers_refused: u64,
-    /// Seeds over the bound, which are never dialled.
+    /// Seeds ignored because there were too many.
     pub seeds_ignored: u64,
 }

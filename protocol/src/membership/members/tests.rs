@@ -57,7 +57,7 @@ fn config() -> SwimConfig {
     SwimConfig { protocol_period: PERIOD, ..SwimConfig::default() }
 }
 
-/// Members of "me" at generation 5, started, with what that put out already taken.
+/// Returns a started state machine for node "me" at generation 5, with its initial effects drained.
 fn members(seeds: &[&str]) -> Members {
     let seeds = seeds.iter().map(ToString::to_string).collect();
     let mut members = Members::new(config(), process("me", 1, 5), seeds, 1);
@@ -76,7 +76,7 @@ fn hear(members: &mut Members, updates: &[Member]) -> Vec<Effect> {
     effects(members)
 }
 
-/// This node's own detector has found it dead.
+/// Applies a `Dead` verdict from this node's own detector.
 fn declare_dead(members: &mut Members, record: &Member) {
     let (generation, incarnation) = (record.generation, record.incarnation);
     let (id, state) = (record.id.clone(), MemberState::Dead);
@@ -169,7 +169,7 @@ fn before_it_is_admitted_a_node_goes_above_what_the_mesh_remembers_of_it() {
         dials(&said),
         [(2, Target::Seed("seed:1".into()), Request::Join { me: me.clone() })]
     );
-    // The answer to the older request comes late and counts for nothing.
+    // A late response to the earlier request is ignored.
     let stale = Response::State { members: Vec::new(), highest: Some(Generation(20)) };
     members.handle_response(ms(3), 1, Ok((sender(&seed), stale)));
     assert_eq!(effects(&mut members), []);
@@ -196,11 +196,11 @@ fn a_verdict_applies_only_to_the_record_that_was_probed() {
     assert_eq!(effects(&mut members), [Effect::Event(event), changed(&[suspect])]);
     members.handle_verdict(ms(2), &verdict(2, MemberState::Suspect));
     assert_eq!(effects(&mut members), [], "it accuses once");
-    // That another one does confirms it, which is no event, and is told to all.
+    // A second accuser confirms the suspicion. This is gossiped, but produces no event.
     let other = Member { accusers: by(&["b"]), ..with(&a, 2, MemberState::Suspect) };
     let confirmed = Member { accusers: by(&["b", "me"]), ..other.clone() };
     assert_eq!(hear(&mut members, &[other]), [changed(&[confirmed])]);
-    // A refutation overtakes the end of the suspicion.
+    // A refutation arrives just before the verdict of the expired suspicion.
     hear(&mut members, &[with(&a, 3, MemberState::Alive)]);
     members.handle_verdict(ms(3), &verdict(2, MemberState::Dead));
     assert_eq!(effects(&mut members), []);
@@ -218,7 +218,7 @@ fn who_comes_with_accusers_can_be_accused_all_the_same() {
     assert_eq!(ghost.state, MemberState::Suspect);
 }
 
-/// The name of a service has the addresses of all its nodes.
+/// A service's DNS name resolves to the addresses of all its nodes.
 #[test]
 fn a_seed_that_was_this_node_itself_is_asked_again_soon_and_a_name_now_and_then() {
     let mut members = members(&["mesh:7946", "10.0.0.9:7946"]);
@@ -312,8 +312,8 @@ fn a_newcomer_is_admitted_at_once_and_gets_the_whole_table() {
     );
 }
 
-/// The outcome of a join of `newcomer` where `known` is on record, when the process at the address on
-/// record answers as `answered`.
+/// Returns the outcome of `newcomer`'s join when the table contains `known`. `answered` is the
+/// process, if any, that answers at the address of `known`.
 fn join(known: &Member, newcomer: &Member, answered: Option<&Member>) -> Effect {
     let mut members = members(&[]);
     hear(&mut members, std::slice::from_ref(known));
@@ -379,7 +379,7 @@ fn the_name_of_the_node_that_is_asked_is_taken_unless_it_asks_itself() {
     members.handle_request(ms(1), 2, &sender(&other), Request::Join { me: other.clone() });
     let refused = Response::Refused { holder: addr(1) };
     assert_eq!(effects(&mut members), [Effect::Respond { id: 2, response: refused }]);
-    // A greeting and a record that differ are nobody's.
+    // A join is declined if its record does not match the handshake.
     members.handle_request(ms(1), 3, &sender(&other), Request::Join { me: member("a", 9) });
     assert_eq!(effects(&mut members), [Effect::Decline { id: 3 }]);
 }
@@ -421,7 +421,7 @@ fn state_too_big_for_a_datagram_travels_in_chunks_and_both_sides_end_with_the_un
     );
     assert_eq!(left.table().count(), 3_002);
     assert!(left.table().eq(right.table()));
-    // Now there is nothing more to say.
+    // The tables now match, so another exchange transfers nothing.
     right.handle_request(ms(4), 3, &sender(left.me()), Request::Sync { digest: left.digest() });
     assert_eq!(effects(&mut right), [Effect::Respond { id: 3, response: Response::Pong }]);
 }
@@ -468,7 +468,7 @@ fn the_dead_are_redialled_with_growing_pauses_and_those_who_left_never() {
             members.handle_response(now, dial, Err(DialError::TimedOut));
         }
     }
-    // Ten periods doubled up to a minute, give or take a half.
+    // The backoff starts at ten periods and doubles up to one minute, with 50 % jitter.
     let expected = [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000];
     for (pause, expected) in pauses.iter().zip(expected) {
         assert!((expected / 2..=expected * 3 / 2).contains(pause), "{pauses:?}");
@@ -582,8 +582,8 @@ fn any_record() -> impl Strategy<Value = Member> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// The order in which news arrives, and how often, decides nothing; but that who was known to live is suspected
-    /// first.
+    /// Reordering or duplicating updates does not change the table, except that a member known to
+    /// be alive becomes suspect instead of dead.
     #[test]
     fn tables_that_heard_the_same_are_the_same(
         records in proptest::collection::vec(any_record(), 0..24),
@@ -605,8 +605,8 @@ proptest! {
         prop_assert_eq!(others(&one), others(&other));
     }
 
-    /// Whatever is asked and answered, in whatever order: no panic, every request answered once or
-    /// declined, and dials bounded.
+    /// For any sequence of inputs, nothing panics, each request is answered or declined exactly
+    /// once, and the number of dials stays bounded.
     #[test]
     fn no_input_breaks_it(
         inputs in proptest::collection::vec((any_record(), any_record(), 0..8u8, 0..2_000u64), 0..80)

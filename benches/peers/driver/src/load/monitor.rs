@@ -69,7 +69,8 @@ impl Monitor {
             .await
     }
 
-    /// Waits until the query `unfinished` returns no rows, and returns when that query started.
+    /// Waits until the query `unfinished` returns no rows, and returns the start time of that last
+    /// query.
     pub(crate) async fn await_empty(&self, unfinished: &str) -> Result<Instant> {
         let query = format!("SELECT EXISTS ({unfinished})::int");
         loop {
