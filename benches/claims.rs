@@ -23,7 +23,7 @@ use meshwork_protocol::job::{Due, JobSpec};
 use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register};
 use serde::Serialize;
 
-/// Claims of each kind in one round: few, so that the three meet the same moods of the machine.
+/// The claims per case and round. Kept small so that all three cases see the same background noise.
 const CLAIMS: usize = 200;
 const ROUNDS: usize = 90;
 const FOREIGN: usize = 1_000_000;
@@ -86,7 +86,7 @@ impl Bench {
         self.store.call(insert).await.expect("it inserts");
     }
 
-    /// Microseconds of one claim.
+    /// Runs one round, and returns the mean time per claim in microseconds.
     async fn round(&self) -> f64 {
         self.insert("h0", CLAIMS).await;
         let began = Instant::now();
@@ -141,7 +141,7 @@ async fn measure() -> Report {
     let beside = Bench::new(20, FOREIGN).await;
     let mut rounds = Vec::new();
     for round in 0..ROUNDS {
-        // None of them is always the one that follows another.
+        // Rotate the cases to avoid order effects.
         let mut us = [0.0; 3];
         for kind in (0..3).map(|turn| (round + turn) % 3) {
             us[kind] = [&one, &twenty, &beside][kind].round().await;

@@ -1,8 +1,8 @@
 //! Measures how fast the `meshwork` binary accepts jobs over HTTP and from files, on SQLite.
 //!
-//! Run with `cargo bench --bench intake [-- --against=BINARY --json]`. `--against` takes the absolute
-//! path of another build, such as one with other compiler settings, and the two take turns. Each figure,
-//! the ratio too, is the median of its rounds. No job runs.
+//! Run with `cargo bench --bench intake [-- --against=BINARY --json]`. `--against` takes the
+//! absolute path of another build, such as one with other compiler settings, and the two builds run
+//! alternately. Each figure, including the ratio, is the median of its rounds. No job runs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

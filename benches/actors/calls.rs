@@ -1,4 +1,5 @@
-//! Measures calls as a web request meets them: each caller awaits its reply before it sends again.
+//! Measures calls as a web server would make them: each caller awaits its reply before it sends
+//! again.
 
 use std::time::{Duration, Instant};
 

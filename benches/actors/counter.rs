@@ -72,7 +72,7 @@ pub(crate) fn put(item: usize) -> Enqueue<Put> {
     Stock::message("all", &Put(item))
 }
 
-/// Holds a slot for 100 ms.
+/// A job that occupies a slot for 100 ms.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Nap;
 

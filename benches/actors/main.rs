@@ -36,7 +36,7 @@ const JOBS: usize = 20_000;
 /// The number of states that nodes have read from the store.
 static LOADS: AtomicU32 = AtomicU32::new(0);
 
-/// Returns the rate of jobs whose senders enqueue one at a time.
+/// Returns the throughput when each sender enqueues one job at a time.
 async fn sent<J: Job>(cluster: &Cluster, jobs: usize, make: impl Fn(usize) -> Enqueue<J>) -> f64 {
     let send = async |sender: usize| {
         for n in (sender..jobs).step_by(SENDERS) {
@@ -75,7 +75,8 @@ async fn rates(cluster: &Cluster, it: &mut Figures) {
     it.add("batch_over_single", batch / single);
 }
 
-/// Measures the bound for messages to many keys: jobs that are ordered and routed alike, but have no state.
+/// Measures the upper bound on the throughput of messages to many keys, using stateless jobs with
+/// the same ordering and routing.
 async fn bound(cluster: &Cluster, it: &mut Figures) {
     let noop = sent(cluster, JOBS, |_| Enqueue::new(&NoOp)).await;
     let addressed = |key: String| Enqueue::new(&NoOp).serial(&key).key(key).pinned();
@@ -123,7 +124,7 @@ async fn measure(db: &str) -> Figures {
         bound(&cluster, &mut it).await;
     }
     if is_chosen("moves", true) {
-        // A process that can be killed takes the place of this node.
+        // Replace this node with a child process that can be killed.
         cluster[NODES - 1].shutdown(Duration::ZERO).await;
         it.add("after_stop_s", moves::silence(&cluster[0], db, false).await);
         it.add("after_kill_s", moves::silence(&cluster[0], db, true).await);

@@ -1,4 +1,4 @@
-//! Measures how long a key is silent when its node stops or is killed.
+//! Measures how long an actor is unavailable when its node stops or is killed.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -21,7 +21,8 @@ pub(crate) async fn serve_if_child() {
     std::process::exit(0);
 }
 
-/// Returns the longest call in seconds, of a caller that never pauses.
+/// Calls an actor continuously while its node stops, and returns the longest call's duration in
+/// seconds.
 pub(crate) async fn silence(caller: &Mesh, db: &str, is_killed: bool) -> f64 {
     let (name, seed) = (format!("child-{}", fastrand::u32(..)), caller.gossip_addr().to_string());
     let mut child = Command::new(std::env::current_exe().expect("a path"))

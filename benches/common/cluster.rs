@@ -37,7 +37,8 @@ pub fn builder(name: &str, db: &str) -> MeshBuilder {
     Mesh::builder(name).bind("127.0.0.1:0").store(store).job(async |NoOp| Ok(()))
 }
 
-/// Returns whether a part is named on the command line, or is a default and none is named.
+/// Returns `true` if `part` is named on the command line. If no part is named, returns
+/// `is_default`.
 pub fn is_chosen(part: &str, is_default: bool) -> bool {
     let names: Vec<_> = std::env::args().skip(1).filter(|it| !it.starts_with('-')).collect();
     names.iter().any(|it| it == part) || is_default && names.is_empty()
@@ -103,7 +104,7 @@ impl Cluster {
         self.rate(jobs.len(), self.enqueue(jobs, make)).await
     }
 
-    /// Enqueues jobs in batches, on each node in turn.
+    /// Enqueues jobs in batches, round-robin across the nodes.
     pub async fn enqueue<J: Job>(&self, jobs: Range<usize>, make: impl Fn(usize) -> Enqueue<J>) {
         for (first, node) in jobs.clone().step_by(500).zip(self.iter().cycle()) {
             let batch = (first..jobs.end.min(first + 500)).map(&make);

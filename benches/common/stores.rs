@@ -14,7 +14,7 @@ use meshwork_actors::store::sqlite::SqliteStore;
 use meshwork_test_support::postgres::Server;
 use tempfile::TempDir;
 
-/// A kind of store, with what its commits promise.
+/// A store backend and its durability setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Memory,
@@ -25,7 +25,7 @@ pub enum Kind {
 
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(true));
 
-/// A new store, empty, until this goes.
+/// A new, empty store that is deleted on drop.
 pub struct Fresh {
     kind: Kind,
     folder: TempDir,
@@ -85,7 +85,7 @@ impl Fresh {
         SqliteOptions { durability, ..SqliteOptions::default() }
     }
 
-    /// Where its database is, for who opens that otherwise; `None` for jobs in memory.
+    /// Returns the database's path or URL, or `None` for the in-memory store.
     pub fn place(&self) -> Option<String> {
         match self.kind {
             Kind::Memory => None,
@@ -98,17 +98,17 @@ impl Fresh {
         PostgresOptions::new(&SERVER.url(&self.database)).expect("an address")
     }
 
-    /// For a node. All that are given have the same jobs.
+    /// Returns a `Store` for a node. All returned stores share the same jobs.
     pub async fn store(&mut self) -> Store {
         match self.kind {
-            // One that several nodes know is started once.
+            // Nodes must share a single in-memory store actor.
             Kind::Memory => Store::shared(self.handle().await),
             Kind::Sqlite | Kind::SqliteNormal => Store::sqlite_with(self.path(), self.sqlite()),
             Kind::Postgres => Store::postgres_with(self.postgres()),
         }
     }
 
-    /// To be asked directly.
+    /// Returns a handle for sending requests to the store directly.
     pub async fn handle(&mut self) -> StoreHandle {
         if let Some((handle, _)) = &self.shared {
             return handle.clone();
@@ -133,7 +133,7 @@ impl Fresh {
         handle
     }
 
-    /// Transactions that its database has committed, where it counts them.
+    /// Returns the number of transactions that PostgreSQL has counted for this database.
     pub fn transactions(&self) -> f64 {
         let counted = "SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = ";
         SERVER.ask("postgres", &format!("{counted}'{}'", self.database)).parse().unwrap_or(f64::NAN)

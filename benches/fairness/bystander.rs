@@ -11,7 +11,7 @@ use super::Measured;
 
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
-/// Waits for one tick after another, and says how late each was.
+/// A task that sleeps for one tick at a time, and records how late it wakes.
 pub(crate) struct Bystander {
     late: Late,
     due: Rc<Cell<Instant>>,
@@ -35,13 +35,13 @@ impl Bystander {
 
     pub(crate) fn end(self) -> Measured {
         self.task.abort();
-        // One that has still to come is late too.
+        // The pending tick may be overdue too.
         self.late.note(self.due.get().elapsed());
         self.late.measured()
     }
 }
 
-/// How late something was, each time.
+/// Samples of wake-up delay, in microseconds.
 #[derive(Clone, Default)]
 pub(crate) struct Late(Rc<RefCell<Vec<f64>>>);
 
@@ -57,7 +57,7 @@ impl Late {
     }
 }
 
-/// Counts what is done between two turns of another task of the thread.
+/// Measures the most work done between two polls of another task on the same thread.
 #[derive(Clone, Default)]
 pub(crate) struct Turns {
     most: Rc<Cell<usize>>,
@@ -65,7 +65,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// Begins to count `done`.
+    /// Starts sampling the counter `done`.
     pub(crate) fn count(done: impl Fn() -> usize + 'static) -> Self {
         let turns = Self::default();
         let Self { most, is_over } = turns.clone();
@@ -81,7 +81,7 @@ impl Turns {
         turns
     }
 
-    /// Counts no more, which takes time itself.
+    /// Stops sampling, which itself costs CPU time.
     pub(crate) fn stop(&self) {
         self.is_over.set(true);
     }
@@ -91,7 +91,7 @@ impl Turns {
     }
 }
 
-/// A thread that sleeps for a millisecond at a time, and nothing else.
+/// A thread that measures scheduling jitter by sleeping for a millisecond at a time.
 pub(crate) struct Jitter {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Vec<f64>>,
@@ -113,14 +113,14 @@ impl Jitter {
         Self { is_over, thread }
     }
 
-    /// How late it woke at the 99th percentile, in microseconds.
+    /// Stops the thread, and returns its p99 wake-up delay in microseconds.
     pub(crate) fn end(self) -> f64 {
         self.is_over.store(true, Ordering::Relaxed);
         quantile(self.thread.join().expect("it only sleeps"), 0.99)
     }
 }
 
-/// Of few numbers the greater one.
+/// Returns a quantile, rounding up to the next sample.
 pub(crate) fn quantile(mut numbers: Vec<f64>, part: f64) -> f64 {
     numbers.sort_by(f64::total_cmp);
     let at = (numbers.len().saturating_sub(1) as f64 * part).ceil() as usize;

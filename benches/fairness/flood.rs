@@ -14,10 +14,10 @@ use super::Measured;
 use super::bystander::{Bystander, TICK, Turns, spin};
 
 const FLOOD: Duration = Duration::from_secs(2);
-/// Messages that wait at the most.
+/// The maximum number of queued messages.
 const WAITING: usize = 200_000;
 
-/// What the actors share with those who feed them.
+/// The counters that an actor shares with its feeder thread.
 #[derive(Clone, Default)]
 pub(crate) struct Work {
     waiting: Arc<AtomicUsize>,
@@ -69,7 +69,7 @@ worker!(Plain, Context, |_| ());
 worker!(Courteous, Context, give_way);
 worker!(Fair, FairContext, |_| ());
 
-/// The bystander alone.
+/// Measures the bystander alone.
 pub(crate) async fn idle() -> Measured {
     let bystander = Bystander::start();
     actix_rt::time::sleep(FLOOD).await;
@@ -112,7 +112,7 @@ async fn flood(start: impl FnOnce(Work) -> Recipient<One>, is_here: bool) -> Mea
             }
         }
     });
-    // A thread that has no turn cannot see that the time is over: the feeder does.
+    // The feeder enforces the time limit, because this task may be starved.
     actix_rt::time::sleep(FLOOD / 10).await;
     turns.iter().for_each(Turns::stop);
     actix_rt::time::sleep(FLOOD.saturating_sub(began.elapsed())).await;
@@ -158,7 +158,7 @@ impl Handler<One> for FairCount {
     }
 }
 
-/// Messages that do nothing, sent and handled on one thread.
+/// Measures the overhead of `FairContext` with no-op messages, sent and handled on one thread.
 pub(crate) async fn message_cost() -> Measured {
     const MESSAGES: usize = 100_000;
     let count = Rc::new(Cell::new(0));

@@ -36,7 +36,7 @@ use self::websockets::Server;
 
 const ROUNDS: usize = 5;
 
-/// The name of each mode, and of the one that its goodput is compared with.
+/// Each mode's name, and the name of the baseline for its goodput.
 const MODES: [(&str, &str); 17] = [
     ("idle", ""),
     (PLAIN, PLAIN),
@@ -64,22 +64,22 @@ const SOCKETS: &str = "sockets, FairExecutor";
 const COST: &str = "message cost";
 const QUIET_TENANT: &str = "quiet tenant";
 
-/// What one process measures; 0 is what a mode has not.
+/// The measurements of one process. A field that does not apply to the mode is 0.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Measured {
     jitter_p99_us: f64,
     bystander_p99_us: f64,
     bystander_max_us: f64,
-    /// Of a hundred ticks that the actor's own interval should have had.
+    /// The percentage of the actor's own interval ticks that fired.
     own_ticks: f64,
     polls_per_message: f64,
     messages_per_turn_max: f64,
     messages_per_s: f64,
     /// Jain's index of the tenants' time.
     jain: f64,
-    /// How far the worst of three tenants is off the share of its weight.
+    /// The largest relative deviation of three tenants from their weighted shares.
     weights_off: f64,
-    /// What a message costs a fair actor more than a plain one.
+    /// The extra cost per message of a fair actor over a plain one.
     message_cost_ns: f64,
     over_idle_ms: f64,
     quiet_job_p50_ms: f64,

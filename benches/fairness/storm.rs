@@ -35,12 +35,12 @@ pub(crate) async fn unordered() -> Measured {
     storm(|crowd| run(FuturesUnordered::from_iter(crowd))).await
 }
 
-/// With its feature that looks at the cooperative budget.
+/// Measures `futures-buffered`, with its feature that respects the cooperative budget.
 pub(crate) async fn buffered() -> Measured {
     storm(|crowd| run(FuturesUnorderedBounded::from_iter(crowd))).await
 }
 
-/// Looks at the budget, and wakes itself when that is gone.
+/// Measures a stream that yields and wakes itself when the cooperative budget is exhausted.
 pub(crate) async fn self_wake() -> Measured {
     storm(|crowd| {
         let mut crowd = FuturesUnordered::from_iter(crowd);

@@ -16,7 +16,7 @@ use super::storm::Connection;
 const TENANTS: usize = 32;
 const EACH: usize = 500;
 const LASTS: Duration = Duration::from_secs(2);
-/// Of those with weights 1, 2 and 4.
+/// The tenants' weights in the weighted scenario.
 const WEIGHTS: [u32; 3] = [1, 2, 4];
 
 /// Runs the futures of one tenant.
@@ -31,7 +31,7 @@ pub(crate) async fn tasks() -> Measured {
     .await
 }
 
-/// A crowd for each tenant, as one task.
+/// Measures one task per tenant, each polling a `FuturesUnordered`.
 pub(crate) async fn unordered() -> Measured {
     flood(Box::new(|_, futures| {
         let mut crowd = FuturesUnordered::from_iter(futures);
@@ -59,8 +59,8 @@ pub(crate) async fn executor() -> Measured {
     Measured { weights_off: weighted().await, ..measured }
 }
 
-/// Takes 10 microseconds at a time, and goes on at once. Steps of one tenant differ from those of another:
-/// it is time that counts.
+/// Spins for `step` and yields, forever. Tenants use different values of `step`, to show that
+/// shares are measured in time, not in polls.
 async fn never_rests(step: Duration, used: Rc<Cell<Duration>>) {
     loop {
         let began = Instant::now();
@@ -92,13 +92,14 @@ async fn flood(spawn: Spawn) -> Measured {
     Measured { jain: jain(&used), ..late.measured() }
 }
 
-/// Jain's index: 1 where all have the same, 1 / n where one has all.
+/// Returns Jain's fairness index: 1 if all shares are equal, and 1 / n if one tenant has
+/// everything.
 fn jain(shares: &[f64]) -> f64 {
     let (sum, squares) = (shares.iter().sum::<f64>(), shares.iter().map(|x| x * x).sum::<f64>());
     sum * sum / (shares.len() as f64 * squares)
 }
 
-/// By how much the worst of three tenants misses its share, as a part of it.
+/// Returns the largest relative deviation of three tenants from their weighted shares.
 async fn weighted() -> f64 {
     let weight = Rc::new(|tenant: &usize| WEIGHTS[*tenant]);
     let executor = FairExecutor::start(ExecutorOptions { weight, ..ExecutorOptions::default() });
@@ -111,7 +112,7 @@ async fn weighted() -> f64 {
             executor.spawn(tenant, future).expect("there is room");
         }
     }
-    // The other executor of this thread goes on beside this one.
+    // The previous scenario's executor keeps running on this thread.
     actix_rt::time::sleep(LASTS).await;
     let all: f64 = used.values().map(|used| used.get().as_secs_f64()).sum();
     let weights = f64::from(WEIGHTS.iter().sum::<u32>());

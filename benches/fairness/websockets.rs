@@ -21,7 +21,7 @@ const CONNECTIONS: usize = 2_000;
 const REQUESTS: usize = 200;
 const MESSAGE: [u8; 32] = [7; 32];
 
-/// What serves the connections of a tenant.
+/// The way that the server runs its connections.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Server {
     Tasks,
@@ -36,7 +36,7 @@ pub(crate) async fn measure(server: Server) -> Measured {
         while let Ok((stream, _)) = listener.accept().await {
             let serve = async move {
                 let mut stream = stream;
-                // Who it is for is the first byte that it sends.
+                // A client's first byte identifies its tenant.
                 let tenant = stream.read_u8().await;
                 (stream, tenant)
             };
@@ -92,7 +92,7 @@ fn connect(addr: std::net::SocketAddr, tenant: u8) -> Client {
     client
 }
 
-/// One request after another, each 10 ms, and how long each took in microseconds.
+/// Sends a request every 10 ms, and returns the latencies in microseconds.
 fn requests(addr: std::net::SocketAddr) -> Vec<f64> {
     let mut client = connect(addr, 0);
     let mut times = Vec::new();
@@ -106,7 +106,7 @@ fn requests(addr: std::net::SocketAddr) -> Vec<f64> {
     times
 }
 
-/// All connections send at once, again and again; returns the messages a second.
+/// Sends on all connections repeatedly, and returns the messages per second.
 fn flood(
     addr: std::net::SocketAddr,
     is_over: &AtomicBool,

@@ -34,7 +34,8 @@ impl<'a> Database<'a> {
         self.ask(&format!("SELECT ({expression}) || ''")).parse().expect("a number")
     }
 
-    /// Adds `jobs` that have finished at one per millisecond from `from_ms` on. That time is also their id.
+    /// Adds `jobs` finished jobs, with finish times one millisecond apart from `from_ms`. Each
+    /// job's id is its finish time.
     pub(crate) fn fill(&self, jobs: usize, from_ms: u64) {
         let first = self.number("SELECT max(seq) FROM meshwork.jobs") as usize + 1;
         let copy = |table: &str, from: usize, to: usize| {
@@ -74,8 +75,8 @@ impl<'a> Database<'a> {
         if self.server.is_none() {
             return ["jobs", "job_states"].into_iter().for_each(fill);
         }
-        // A new job's row is shorter than a copy, so it could fit into the rest of every page. In a real
-        // history, new jobs have used up that room long ago.
+        // Leave no free space in the copied pages. New jobs have shorter rows that would fit there,
+        // whereas a real history has long since filled that space.
         let fillfactor = self.number(
             "SELECT option_value FROM pg_class, pg_options_to_table(reloptions)
             WHERE oid = 'meshwork.job_states'::regclass AND option_name = 'fillfactor'",

@@ -4,8 +4,8 @@
 //! temporary folder, and `--quick` stores 4,000,000 jobs instead. The JSON has the figures of PostgreSQL at
 //! the top, and the others under `sqlite`.
 //!
-//! The stores take turns, and each turn begins without the kernel's cache. The large one is measured twice:
-//! as it is, and while a further node prunes it.
+//! The stores are measured alternately, each time with a cold page cache. The large store is
+//! measured twice: undisturbed, and while an extra node prunes it.
 
 mod database;
 mod rollups;
@@ -36,7 +36,7 @@ const OLDEST: &str =
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Its result is the time of its start.
+/// A job that returns its start time.
 #[derive(Serialize, Deserialize)]
 struct Order(String);
 
@@ -58,7 +58,7 @@ async fn start(db: &Database<'_>) -> Cluster {
     Cluster::start(&db.url, |node| node.job(async |_: Order| Ok(now_us()))).await
 }
 
-/// Starts a node that deletes the oldest `jobs`, and returns it when it begins to do so.
+/// Starts a node that deletes the oldest `jobs`, and returns the node once pruning begins.
 async fn pruner(db: &Database<'_>, jobs: usize) -> Mesh {
     let age = Duration::from_millis(unix_ms() + 1_000 - db.number(OLDEST) as u64 - jobs as u64);
     // The node is alone on its ring, so it prunes. It begins a second after its start.
@@ -110,7 +110,7 @@ async fn turn(db: &Database<'_>, cpu: &impl Fn() -> f64, prunes: bool) -> [f64; 
     let p99 = p99_ms(&cluster).await;
     node.shutdown(Duration::ZERO).await;
     cluster.stop().await;
-    // The nodes of the next turn would follow the stored period.
+    // Reset the stored retention period, which the next round's nodes would otherwise apply.
     pruner(db, 0).await.shutdown(Duration::ZERO).await;
     [rate, cpu_us, p99]
 }

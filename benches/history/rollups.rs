@@ -14,7 +14,8 @@ use meshwork_protocol::history::{Rollup, WRITE_EVERY_MS};
 const HANDLERS: usize = 20;
 const JOBS: u32 = 100_000;
 
-/// Returns the share of the time that the nodes spend on rollups at this rate, as if all jobs waited for that.
+/// Returns the fraction of time that the nodes spend on rollups at this job rate, assuming that
+/// rollups block all jobs.
 pub(crate) async fn share(kind: Kind, jobs_per_s: f64) -> f64 {
     let (mut fresh, metrics, mut writer) = (kind.fresh(), Metrics::default(), Writer::default());
     let (store, node) = (fresh.handle().await, "node".parse().expect("a name"));

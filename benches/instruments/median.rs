@@ -1,6 +1,6 @@
 //! Computes the median of several measurements.
 
-/// The middle value; of an even number, the upper one of the two.
+/// Returns the median. For an even count, returns the upper of the two middle values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);

@@ -5,15 +5,15 @@
 //! another tenant times one exchange after another, with a pause of 2 ms between them.
 //!
 //! - *requests*: 500 connections each keep a request in flight. A request takes 100 microseconds.
-//! - *empty requests*: the same with a handler that does nothing, which shows the overhead.
+//! - *empty requests*: like *requests*, but the handler does nothing, which shows the overhead.
 //! - *streams*: 16 endless response bodies. A chunk of 1 KiB takes 20 microseconds. The bystander
 //!   downloads a body of four chunks.
 //! - *websockets*: 2,000 WebSockets all send a message, await the echoes, and repeat. A message
 //!   takes 20 microseconds. The bystander has a WebSocket too.
 //!
-//! The column *ahead* is the p50 and p99 number of the flood's requests, chunks or messages that
-//! the server handled between receiving the bystander's and answering it. Unlike the times, it
-//! depends little on other processes. The worker has a CPU that the clients do not use.
+//! The column *ahead* counts the flood's requests, chunks or messages that the server handled while
+//! a bystander's request waited, at p50 and p99. Unlike the latencies, it depends little on other
+//! processes. The worker has a CPU that the clients do not use.
 
 mod client;
 mod server;
@@ -44,13 +44,13 @@ struct Row {
     samples: usize,
     p50_ms: f64,
     p99_ms: f64,
-    /// Relative to the idle `HttpServer`.
+    /// The p99 latency minus that of the idle `HttpServer`.
     p99_over_idle_ms: f64,
     ahead_p50: u64,
     ahead_p99: u64,
-    /// The flood's requests, chunks or messages.
+    /// The flood's requests, chunks or messages per second.
     flood_per_s: f64,
-    /// The worker's CPU time for each of those.
+    /// The worker's CPU time per request, chunk or message of the flood.
     worker_cpu_us: f64,
 }
 
@@ -96,7 +96,8 @@ fn main() {
     report::print_json(&Report { rows });
 }
 
-/// Returns a CPU for the worker. If there are others, this thread and its children keep to them.
+/// Reserves a CPU for the worker, and restricts this thread and its children to the remaining CPUs,
+/// if there are any.
 fn reserve_cpu() -> CpuSet {
     let mut others = sched_getaffinity(None).expect("read the CPU affinity");
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| others.is_set(cpu)).expect("one CPU is allowed");
@@ -167,7 +168,8 @@ fn measure(server: Running, load: Load, flooded: bool) -> Row {
     }
 }
 
-/// Returns the duration of each exchange in milliseconds, and the flood's units ahead of each.
+/// Returns each exchange's duration in milliseconds, and the number of flood units served ahead of
+/// it.
 fn sample(bystander: &mut Client, time: Duration) -> (Vec<f64>, Vec<u64>) {
     let end = Instant::now() + time;
     let (mut times_ms, mut ahead) = (Vec::new(), Vec::new());

@@ -20,28 +20,29 @@ use meshwork_protocol::store::{ClaimDue, Insert, NewJob, Register, SetPaused};
 use crate::throughput::Nothing;
 use crate::{memory, soon};
 
-/// Jobs in the store, at which it is looked at.
+/// The backlog sizes at which measurements are taken.
 const SIZES: [usize; 2] = [10_000, 1_000_000];
 const CLAIMS: usize = 64;
-/// Jobs of an insert, of each kind.
+/// The number of jobs per queue in one insert.
 const INSERTS: usize = 1_000;
 /// Random priorities are below this.
 const PRIORITIES: i16 = 100;
 
-/// Pairs are of 10,000 jobs and of 1,000,000, but for the last.
+/// The results. Except in `urgent_us`, each pair holds the values for backlogs of 10,000 and
+/// 1,000,000 jobs.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    /// Microseconds of a claim of 64 jobs, first in first out.
+    /// The time to claim 64 jobs of equal priority, in microseconds.
     pub(crate) claim_us: [f64; 2],
-    /// The same where their priorities are random.
+    /// The time to claim 64 jobs with random priorities, in microseconds.
     pub(crate) random_claim_us: [f64; 2],
-    /// Megabytes of a node that works them off.
+    /// The memory use of a node that processes the backlog, in megabytes.
     pub(crate) node_mb: [f64; 2],
-    /// Microseconds until an urgent job behind all of them starts: median and 99th percentile.
+    /// The median and p99 start latency of an urgent job behind the full backlog, in microseconds.
     pub(crate) urgent_us: [f64; 2],
 }
 
-/// A node that asks the store by itself.
+/// A fake node that sends requests to the store directly.
 struct Asker {
     store: StoreHandle,
     owner: Owner,
@@ -95,7 +96,7 @@ impl Asker {
         }
     }
 
-    /// Inserts some jobs of each kind.
+    /// Inserts `INSERTS` jobs into each of the two queues.
     async fn insert(&self) {
         let in_order = (0..INSERTS).map(|_| self.job(0, None));
         let random =
@@ -124,7 +125,7 @@ impl Asker {
         NewJob { spec: Arc::new(spec), affinity: node.clone(), claim: false, start: false }
     }
 
-    /// Microseconds of a claim of 64 jobs, while this queue is paused.
+    /// Pauses `queue`, and returns the median time to claim 64 jobs, in microseconds.
     async fn claim_without(&self, queue: &QueueName) -> f64 {
         self.pause(queue, true).await;
         let mut took = Vec::new();

@@ -12,11 +12,11 @@ use tokio_postgres::NoTls;
 
 use crate::throughput::runs;
 
-/// Jobs of a transaction, and how many of these there are.
+/// The number of jobs per transaction.
 const BATCH: usize = 256;
 const BATCHES: usize = 256;
 
-/// The settings of the store's own connection, beside `synchronous`.
+/// The settings that the SQLite store uses, except for `synchronous`.
 const SQLITE: &str = "PRAGMA cache_size = -8192; PRAGMA wal_autocheckpoint = 8000;";
 const SQLITE_JOB: &str = "
     INSERT INTO jobs (
@@ -25,13 +25,13 @@ const SQLITE_JOB: &str = "
 const SQLITE_STATE: &str = "
     INSERT INTO job_states (seq, state, affinity, priority, due_ms, token, handler, tenant)
     VALUES (?1, 1, 1, 0, 0, 0, 1, 'default')";
-/// The start, and the end.
+/// The statements that start and finish a job.
 const SQLITE_CHANGES: [&str; 2] = [
     "UPDATE job_states SET state = 3, owner = 1, token = 1, attempts = 1, started = 1 WHERE seq = ?1",
     "UPDATE job_states SET state = 4, result = 'null', finished_ms = 1 WHERE seq = ?1",
 ];
 
-/// No plan is to be made of what a table was when it was empty.
+/// Prevents sequential scans from being planned while the tables are still empty.
 const POSTGRES: &str = "SET enable_seqscan = off";
 const POSTGRES_STEPS: [&str; 4] = [
     "INSERT INTO meshwork.jobs (
@@ -47,15 +47,15 @@ const POSTGRES_STEPS: [&str; 4] = [
      WHERE id = ANY ($1::text[]::uuid[])",
 ];
 
-/// Jobs a second that one connection inserts, starts and ends, 256 in each transaction. Not a number where no
-/// database is.
+/// Returns the jobs per second that one connection inserts, starts and finishes, at 256 per
+/// transaction. Returns NaN for the in-memory store.
 pub(crate) fn whole(kind: Kind) -> f64 {
     if kind == Kind::Memory {
         return f64::NAN;
     }
     runs(async || {
         let mut fresh = kind.fresh();
-        // It makes the tables, and does nothing more.
+        // The store is opened only to create the tables.
         let _store = fresh.handle().await;
         let place = fresh.place().expect("a database");
         let seconds = match kind {
@@ -67,7 +67,7 @@ pub(crate) fn whole(kind: Kind) -> f64 {
     })
 }
 
-/// The seconds that it takes.
+/// Runs the baseline on SQLite, and returns the elapsed seconds.
 fn sqlite(place: &str, synchronous: &str) -> rusqlite::Result<f64> {
     let mut connection = Connection::open(place)?;
     connection.execute_batch(&format!("{SQLITE} PRAGMA synchronous = {synchronous}"))?;
@@ -92,7 +92,8 @@ fn sqlite(place: &str, synchronous: &str) -> rusqlite::Result<f64> {
     Ok(began.elapsed().as_secs_f64())
 }
 
-/// The same over PostgreSQL, where a statement is for the whole batch.
+/// Runs the baseline on PostgreSQL, and returns the elapsed seconds. Each statement handles a whole
+/// batch.
 async fn postgres(place: &str) -> Result<f64, tokio_postgres::Error> {
     let (mut client, connection) = tokio_postgres::connect(place, NoTls).await?;
     actix_rt::spawn(connection);

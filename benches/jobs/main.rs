@@ -30,7 +30,7 @@ struct Report {
     idle_steals: u64,
 }
 
-/// What one store does. Rates are jobs a second.
+/// The results for one store. Rates are in jobs per second.
 #[derive(Serialize)]
 struct Figures {
     store: &'static str,
@@ -47,16 +47,17 @@ struct Figures {
     start_p50_us: f64,
     start_p99_us: f64,
     steal_start_p50_us: f64,
-    /// As `burn_down_per_s`, with a smaller buffer.
+    /// Like `burn_down_per_s`, with a smaller buffer.
     burn_down_per_s_small_buffer: f64,
     burn_down_per_s_4_slots_small_buffer: f64,
-    /// By SQL alone, and `e2e_per_s_512` over that.
+    /// The throughput of the plain SQL baseline. `e2e_over_bare` is `e2e_per_s_512` divided by
+    /// this.
     bare_per_s: f64,
     e2e_over_bare: f64,
-    /// As `claim_us`, of jobs with random priorities.
+    /// Like `claim_us_10k`, for jobs with random priorities.
     random_claim_us_10k: f64,
     random_claim_us_1m: f64,
-    /// Of an urgent job behind a million.
+    /// The start latency of an urgent job behind a backlog of one million.
     urgent_start_p50_us: f64,
     urgent_start_p99_us: f64,
     node_mb_10k: f64,
@@ -125,7 +126,7 @@ fn main() {
     });
 }
 
-/// A figure as people read it.
+/// Formats a figure for the table.
 fn text(figure: f64) -> String {
     match figure {
         figure if figure.is_nan() => "-".into(),

@@ -10,12 +10,13 @@ use meshwork_bench_support::stores::Fresh;
 
 use crate::throughput;
 
-/// The first argument of such a process; the second says where its database is.
+/// The first argument of the child process. The second is the database's path or URL.
 pub(crate) const ROLE: &str = "--node-on";
-/// Jobs that the node has run when it is looked at.
+/// The number of jobs that the node runs before its memory is measured.
 const JOBS: u64 = 1_000;
 
-/// Megabytes of a node that works off the jobs of this store. Not a number where these are in this process.
+/// Returns the megabytes used by a node that processes this store's jobs. Returns NaN for the
+/// in-memory store.
 pub(crate) fn of_a_node(fresh: &Fresh) -> f64 {
     let Some(place) = fresh.place() else { return f64::NAN };
     let program = env::current_exe().expect("this program has a path");
@@ -24,7 +25,7 @@ pub(crate) fn of_a_node(fresh: &Fresh) -> f64 {
     told.trim().parse().expect("a number")
 }
 
-/// Is the node of such a process, and prints the figure.
+/// Runs a node in the child process, and prints its memory use.
 pub(crate) fn tell(place: &str) {
     let megabytes = System::new().block_on(async {
         let store = if place.starts_with("postgres:") {
@@ -44,7 +45,7 @@ pub(crate) fn tell(place: &str) {
     println!("{megabytes}");
 }
 
-/// What this process has of the machine's memory.
+/// Returns the resident set size of this process, in megabytes.
 fn resident_mb() -> f64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

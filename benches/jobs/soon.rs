@@ -15,18 +15,18 @@ use crate::throughput;
 
 const STARTS: usize = 300;
 const BURSTS: usize = 15;
-/// Jobs of a burst, and how long each takes.
+/// The number of jobs in a burst. Each takes `WORK`.
 const BURST: usize = 64;
 const WORK: Duration = Duration::from_millis(20);
-/// Above all that waits.
+/// A priority above that of every backlog job.
 const URGENT: i16 = 1_000;
 const IDLE_NODES: usize = 5;
 const IDLE: Duration = Duration::from_secs(60);
 
-/// When nodes of this process measure from.
+/// The time origin for all nodes in this process.
 static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Tells how long it took to start, and on which node.
+/// A job that reports its start latency and its node.
 #[derive(Serialize, Deserialize)]
 struct Tell {
     sent_us: u64,
@@ -81,8 +81,8 @@ async fn pair(fresh: &mut Fresh) -> ([Mesh; 2], mpsc::UnboundedReceiver<Start>) 
     ([here, there], starts)
 }
 
-/// Microseconds from a call on one node to the start on the other, which owns the key and is idle: median
-/// and 99th percentile.
+/// Returns the median and p99 microseconds from an enqueue on one node to the start on an idle node
+/// that owns the key.
 pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
     System::new().block_on(async {
         let mut fresh = kind.fresh();
@@ -105,14 +105,14 @@ pub(crate) fn started_by_key_owner(kind: Kind) -> [f64; 2] {
     })
 }
 
-/// The median and the 99th percentile.
+/// Returns the median and the 99th percentile.
 fn percentiles(mut took: Vec<f64>) -> [f64; 2] {
     took.sort_by(f64::total_cmp);
     [took[took.len() / 2], took[took.len() * 99 / 100]]
 }
 
-/// Microseconds from the call to the start of an urgent job, on a node whose slots are taken by a
-/// backlog, and free again each millisecond: median and 99th percentile.
+/// Returns the median and p99 microseconds from enqueue to start of an urgent job, on a node that
+/// is saturated with 1 ms jobs.
 pub(crate) async fn urgent(fresh: &mut Fresh) -> [f64; 2] {
     let (told, mut starts) = mpsc::unbounded_channel::<Start>();
     let builder = Mesh::builder("urgent").store(fresh.store().await).slots(4);
@@ -130,7 +130,8 @@ pub(crate) async fn urgent(fresh: &mut Fresh) -> [f64; 2] {
     percentiles(took)
 }
 
-/// Microseconds from the first call of a burst on one node to the first start on the other.
+/// Returns the median microseconds from enqueueing a burst on one node to the first start on the
+/// other node.
 pub(crate) fn stolen(kind: Kind) -> f64 {
     System::new().block_on(async {
         let mut fresh = kind.fresh();
@@ -158,17 +159,17 @@ pub(crate) fn stolen(kind: Kind) -> f64 {
     })
 }
 
-/// What a mesh costs that has nothing to do.
+/// The overhead of an idle mesh.
 pub(crate) struct Idle {
-    /// Transactions a second of each node.
+    /// Transactions per node per second.
     pub(crate) queries_per_node_per_s: f64,
-    /// Processor time of all, in percent of one core.
+    /// The CPU use of all nodes, as a percentage of one core.
     pub(crate) cpu_percent: f64,
-    /// Steal requests of all.
+    /// The total number of steal requests.
     pub(crate) steals: u64,
 }
 
-/// Five nodes of one process over PostgreSQL, for a minute.
+/// Measures five idle nodes in one process on PostgreSQL, for a minute.
 pub(crate) fn idle() -> Idle {
     System::new().block_on(async {
         let mut fresh = Kind::Postgres.fresh();
@@ -196,7 +197,7 @@ pub(crate) fn idle() -> Idle {
     })
 }
 
-/// Processor time of this process so far, in seconds.
+/// Returns the CPU time that this process has used, in seconds.
 fn cpu_s() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<&str> =

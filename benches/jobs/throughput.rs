@@ -12,13 +12,13 @@ use meshwork_bench_support::stores::Kind;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-/// Runs of each figure; the median counts.
+/// The number of runs per figure. The median is reported.
 const RUNS: usize = 3;
-/// Jobs of a backlog, and how many of them come together.
+/// The number of jobs in a backlog. They are enqueued in batches of `BATCH`.
 const BACKLOG: usize = 60_000;
 const BATCH: usize = 10_000;
 
-/// Does nothing with its 256 bytes.
+/// A no-op job with 256 bytes of arguments.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Nothing(pub(crate) String);
 
@@ -37,13 +37,13 @@ pub(crate) async fn nothing(_: Nothing) -> Result<(), JobError> {
     Ok(())
 }
 
-/// Holds its slot for a moment.
+/// Occupies a slot for 1 ms.
 pub(crate) async fn briefly(_: Nothing) -> Result<(), JobError> {
     actix_rt::time::sleep(Duration::from_millis(1)).await;
     Ok(())
 }
 
-/// Holds a slot until it is told.
+/// A job that occupies a slot until it is notified.
 #[derive(Serialize, Deserialize)]
 struct Hold;
 
@@ -57,7 +57,7 @@ async fn hold(_: Hold, until: Data<Arc<Notify>>) -> Result<(), JobError> {
     Ok(())
 }
 
-/// Jobs that are accepted, while nobody is free to run them.
+/// Returns the enqueue rate while no slot is free.
 pub(crate) fn enqueue(kind: Kind, callers: usize) -> f64 {
     runs(async || {
         let mut fresh = kind.fresh();
@@ -78,7 +78,7 @@ pub(crate) fn enqueue(kind: Kind, callers: usize) -> f64 {
     })
 }
 
-/// Jobs from their callers until their callers are told the outcome.
+/// Returns the end-to-end rate, from enqueue until the caller receives the outcome.
 pub(crate) fn whole(kind: Kind, callers: usize, buffer: usize) -> f64 {
     runs(async || {
         let mut fresh = kind.fresh();
@@ -95,7 +95,7 @@ pub(crate) fn whole(kind: Kind, callers: usize, buffer: usize) -> f64 {
     })
 }
 
-/// What is left of a backlog.
+/// Counts down the remaining jobs of a backlog.
 struct Backlog {
     left: AtomicUsize,
     done: Notify,
@@ -108,8 +108,8 @@ async fn count(_: Nothing, backlog: Data<Arc<Backlog>>) -> Result<(), JobError> 
     Ok(())
 }
 
-/// Jobs that wait when a node starts. It claims a quarter of its buffer at once, or what it runs in 10 ms, if that is
-/// more.
+/// Returns the rate at which a newly started node drains a backlog. Each claim takes a quarter of
+/// the buffer or 10 ms worth of jobs, whichever is more.
 pub(crate) fn burn_down(kind: Kind, slots: usize, buffer: usize) -> f64 {
     runs(async || {
         let mut fresh = kind.fresh();
@@ -133,12 +133,12 @@ pub(crate) fn burn_down(kind: Kind, slots: usize, buffer: usize) -> f64 {
     })
 }
 
-/// The median of some runs.
+/// Returns the median of `RUNS` runs.
 pub(crate) fn runs(run: impl AsyncFn() -> f64) -> f64 {
     median((0..RUNS).map(|_| System::new().block_on(run())))
 }
 
-/// The rate at which this many callers do `work` so often, one after another each.
+/// Runs `work` a total of `jobs` times across `callers` closed loops, and returns the rate.
 async fn all(callers: usize, jobs: usize, work: impl AsyncFn()) -> f64 {
     let each = jobs.div_ceil(callers);
     let began = Instant::now();

@@ -1,7 +1,7 @@
 //! Measures the share of keyed jobs that run on the key's owner.
 //!
-//! Four nodes with 8 slots share a PostgreSQL database, so chance is 25 %. Each job has a random one
-//! of 10,000 keys, and takes 50 to 150 ms.
+//! Four nodes with 8 slots share a PostgreSQL database, so random placement would score 25 %. Each
+//! job has one of 10,000 keys at random, and takes 50 to 150 ms.
 
 use std::io::Write;
 use std::process::{Child, Stdio};
@@ -51,7 +51,7 @@ async fn work(Work { ms }: Work) -> Result<(), JobError> {
     Ok(())
 }
 
-/// Prints the table, and returns the percentages by way and load.
+/// Prints the table, and returns the percentages by enqueue method and load.
 pub(crate) fn run(is_quick: bool) -> Value {
     // Builds the program before anything is measured.
     program::meshwork_path();
@@ -106,8 +106,8 @@ impl Bench {
         Self { nodes, url, client }
     }
 
-    /// Runs `jobs` jobs that arrive at random times, or all at once without a `share`. Returns the
-    /// percentage that ran on their owner.
+    /// Runs `jobs` jobs, and returns the percentage that ran on their key's owner. They arrive at
+    /// random times, or all at once if `share` is `None`.
     async fn measure(&self, way: Way, share: Option<f64>, jobs: usize) -> f64 {
         let [done, started, hits] = self.counters();
         let mut rng = fastrand::Rng::with_seed(done);

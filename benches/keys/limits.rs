@@ -112,7 +112,8 @@ struct Row {
     concurrency_use: [f64; 2],
     concurrency_peak: usize,
     rate_use: f64,
-    /// The most starts beyond the rate in any span of time. The limit allows [`BURST`].
+    /// The largest number of starts in excess of the rate, over any interval. The limit allows
+    /// [`BURST`].
     rate_excess: f64,
     /// The median time to enqueue and run another job, without and with a backlog at a limit.
     bystander_ms: [f64; 2],

@@ -1,4 +1,4 @@
-//! Measures what keys gain and cost.
+//! Measures the benefits and costs of affinity keys and limit keys.
 //!
 //! Run with `cargo bench --bench keys [-- PART.. --quick --json]`. Without a name, every part runs.
 //! `--quick` shrinks each part to a smoke test. Progress goes to stderr and the tables to stdout.

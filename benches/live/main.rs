@@ -1,4 +1,4 @@
-//! Measures topics beside Redis, and the output of jobs beside `INSERT` and `NOTIFY`.
+//! Compares topics with Redis, and job output with `INSERT` and `NOTIFY`.
 //!
 //! Run with `cargo bench --bench live [-- PART.. --json]`. The parts are `latency`, `fanout`, `flood`,
 //! `output` and `idle`. All run by default, and the first two need `redis-server` on the `PATH`.

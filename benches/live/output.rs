@@ -32,7 +32,8 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Starts to emit at this time since [`EPOCH`]. Each item is the time at which it was emitted.
+/// A job that starts to emit at this offset from [`EPOCH`]. Each item is the time at which it was
+/// emitted.
 #[derive(Serialize, Deserialize)]
 struct Emit(Duration);
 
@@ -70,7 +71,7 @@ async fn connect(url: &str) -> Result<Client> {
     Ok(client)
 }
 
-/// Starts the nodes. The CPU time leaves out the returned connection, as long as it is open.
+/// Starts the nodes. The server's CPU time excludes the returned connection while it stays open.
 async fn start(url: &str) -> Result<(Cluster, Client, ServerCpu)> {
     let slots = |n: usize| if n == 0 { 0 } else { JOBS as usize };
     let cluster =
@@ -97,8 +98,9 @@ async fn noop_ms(node: &Mesh) -> Result<f64> {
     Ok(median(times))
 }
 
-/// Returns the server's microseconds per item for one prepared statement that inserts it and notifies a
-/// listener. The items come at the jobs' rate, or as fast as the server takes them if that is lower.
+/// Returns the server's CPU microseconds per item for the baseline, a prepared statement that
+/// inserts the item and notifies a listener. Items are sent at the jobs' rate, unless the server is
+/// slower.
 async fn insert_us(url: &str, cpu: &ServerCpu) -> Result<f64> {
     const TABLE: &str =
         "CREATE TABLE items (job bigint, number bigint, value text, PRIMARY KEY (job, number))";
@@ -128,7 +130,8 @@ async fn insert_us(url: &str, cpu: &ServerCpu) -> Result<f64> {
     Ok(ms(cpu.read()?.saturating_sub(before)) * 1e3 / items as f64)
 }
 
-/// Measures the delay of items, and the server's CPU time for them with the readers' polls and the jobs' ends.
+/// Measures the delay of items, and the server's CPU time per item, including the readers' polls
+/// and the jobs' completions.
 pub(crate) async fn streams(url: &str, it: &mut Figures) -> Result<()> {
     let (cluster, _monitor, cpu) = start(url).await?;
     let mut costs = Vec::new();
@@ -179,8 +182,8 @@ async fn idle_load(node: &Mesh, cpu: &ServerCpu, tickets: &[Ticket<Emit>]) -> Re
     Ok(ms(used) / IDLE.as_secs_f64())
 }
 
-/// Compares the server's whole load with one reader, and with many that each wait for a different job.
-/// The two run at the same time on a server each, so that both meet the same periodic work.
+/// Compares the server's total load with one reader and with many readers of different jobs. Both
+/// cases run concurrently on separate servers, so that they see the same periodic work.
 pub(crate) async fn idle(it: &mut Figures) -> Result<()> {
     let load = async |url: &str, readers: usize| {
         let (cluster, monitor, cpu) = start(url).await?;

@@ -85,7 +85,7 @@ async fn delay(
     Ok(began.elapsed().as_secs_f64() * 1e6)
 }
 
-/// Measures the median delay of single messages, through the two systems in turns.
+/// Measures the median delay of single messages, alternating between meshwork and Redis.
 pub(crate) async fn latency(nodes: &[Mesh], it: &mut Figures) -> Result<()> {
     let (redis, topic, line) = (Redis::start().await?, Topic::<Line>::new("latency"), lines(1));
     let mut ours = nodes[1].subscribe_to(&topic).await?;

@@ -26,18 +26,18 @@ use serde::Serialize;
 use self::nap::{Nap, nap, sees};
 use self::statements::{Measured, Way};
 
-/// Nodes of the convergence runs.
+/// The number of nodes in a convergence run.
 const NODES: usize = 64;
-/// Runs of it.
+/// The number of convergence runs.
 const CONVERGENCE_RUNS: usize = 10;
 /// A run that takes longer has failed.
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(12);
-/// Bursts of the first-steal runs.
+/// The number of bursts for measuring the time to the first steal.
 const BURSTS: usize = 21;
 /// Demo runs of each kind.
 const DEMO_RUNS: usize = 3;
 
-/// A figure by the number of nodes.
+/// Maps a number of nodes to a figure.
 type ByNodes = BTreeMap<usize, f64>;
 
 #[derive(Serialize)]
@@ -50,13 +50,13 @@ struct Report {
     efficiency_no_latency: f64,
     efficiency_no_steal: f64,
     datagram_bytes_max: u64,
-    /// These four are of 16 nodes.
+    /// This and the next three fields are measured with 16 nodes.
     statements_per_job_mesh: f64,
     statements_per_job_poll: f64,
     steal_load_age_p50_ms: f64,
     steal_load_age_p99_ms: f64,
     by_nodes: Costs,
-    /// With 10 readers, and with 100.
+    /// The relative throughput with 10 and with 100 dashboard readers.
     watched_throughput: [f64; 2],
     watched_throughput_saturated: [f64; 2],
 }
@@ -156,7 +156,7 @@ fn print(report: &Report) {
     }
 }
 
-/// A store in memory for all nodes of a run.
+/// Starts an in-memory store for all nodes of a run.
 fn shared_store(on: &Arbiter) -> (Store, Running) {
     let (deaths, _) = Deaths::new();
     let slot = Unstarted::<MemoryStore>::new("MemoryStore", 4_096);
@@ -165,8 +165,8 @@ fn shared_store(on: &Arbiter) -> (Store, Running) {
     (Store::shared(handle), running)
 }
 
-/// Milliseconds from the start of the other 63 until everyone sees everyone, for each run that got
-/// there; and the largest datagram of all runs.
+/// Starts 63 nodes from one seed. Returns the milliseconds until all nodes see each other, for each
+/// run that converged, and the size of the largest datagram.
 async fn convergence() -> (Vec<f64>, u64) {
     let (mut times, mut datagram_bytes_max) = (Vec::new(), 0);
     for run in 1..=CONVERGENCE_RUNS {
@@ -214,7 +214,8 @@ async fn convergence() -> (Vec<f64>, u64) {
     (times, datagram_bytes_max)
 }
 
-/// Milliseconds from sending a burst to one of five idle nodes until a stolen job starts on another.
+/// Returns the milliseconds from sending a burst to one of five idle nodes until a stolen job
+/// starts on another.
 async fn first_steals() -> Vec<f64> {
     let store_arbiter = Arbiter::new();
     let (store, running) = shared_store(&store_arbiter);
@@ -226,7 +227,7 @@ async fn first_steals() -> Vec<f64> {
     }
     let mut times = Vec::new();
     for burst in 0..BURSTS {
-        // All idle, and their lifelines registered.
+        // Wait until all nodes are idle and have registered their lifelines.
         tokio::time::sleep(Duration::from_millis(700)).await;
         let busy = &nodes[burst % nodes.len()];
         let others = nodes.iter().filter(|node| node.id() != busy.id());
@@ -255,7 +256,7 @@ async fn first_steals() -> Vec<f64> {
     times
 }
 
-/// The median efficiency that the demo reports.
+/// Returns the median efficiency that the demo reports.
 fn demo(flags: &[&str]) -> f64 {
     let runs = (0..DEMO_RUNS).map(|_| {
         let output = meshwork_test_support::program::meshwork()

@@ -17,12 +17,13 @@ use crate::nap::{Nap, nap, sees};
 const BATCHES: usize = 60;
 const BATCH_JOBS: usize = 60;
 
-/// How nodes come by work.
+/// The way that nodes find work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// All defaults.
+    /// A mesh with default settings.
     Mesh,
-    /// No gossip, no stealing, no more jobs held than slots: each node asks the database this often while it is idle.
+    /// Each idle node polls the database at this interval. There is no gossip, stealing or
+    /// prefetching.
     Polling(Duration),
 }
 
@@ -66,7 +67,7 @@ pub(crate) async fn measure(server: &Server, count: usize, way: Way) -> Measured
         let jobs = (0..BATCH_JOBS).map(|_| Enqueue::new(&Nap { us: 20_000 }));
         nodes[batch % 2].enqueue_all(jobs).await.expect("jobs are accepted");
     }
-    // By counters: to await outcomes would ask the database.
+    // Watch the counters, because awaiting outcomes would query the database.
     let jobs = (BATCHES * BATCH_JOBS) as u64;
     while nodes.iter().map(|node| node.metrics().jobs_succeeded).sum::<u64>() < jobs {
         ticks.tick().await;

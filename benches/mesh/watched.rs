@@ -9,8 +9,9 @@ use meshwork_bench_support::median::median;
 
 const ROUNDS: usize = 7;
 
-/// The demo's throughput with its page, a scrape each second, and 10 and 100 readers, over that with no page: medians of
-/// rounds, each of which has all three in another order.
+/// Returns the demo's throughput with 10 and with 100 dashboard readers, relative to no dashboard.
+/// Metrics are also scraped once per second. The results are medians over rounds that rotate the
+/// three cases.
 pub(crate) fn ratios(flags: &[&str]) -> [f64; 2] {
     let round = |round: usize| {
         let mut took = [0.0; 3];
@@ -40,7 +41,7 @@ fn elapsed_ms(flags: &[&str], readers: usize) -> f64 {
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
         io::copy(&mut stream, &mut io::sink())
     };
-    // All of them end with the demo.
+    // The readers and the scraper stop when the demo exits.
     std::thread::scope(|scope| {
         for _ in 0..readers {
             scope

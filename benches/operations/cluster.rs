@@ -54,8 +54,8 @@ impl Dashboards {
         Self { nodes, pages: servers.iter().map(Serving::address).collect(), servers }
     }
 
-    /// Runs `work`, and meanwhile enqueues and awaits one job after another, on each node in turn.
-    /// Returns the output of `work` and the sorted milliseconds that those jobs took.
+    /// Runs `work` while enqueueing and awaiting one job at a time, alternating between the nodes.
+    /// Returns the output of `work` and the jobs' sorted latencies in milliseconds.
     pub(crate) async fn probe<T>(&self, work: impl Future<Output = T>) -> (T, Vec<f64>) {
         let is_done = Cell::new(false);
         let working = async {

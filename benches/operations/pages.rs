@@ -40,7 +40,7 @@ const REQUESTS: &[&str] = &[
     "jobs/{PARENT}/children?offset=9900",
 ];
 
-/// Awaits this many children, and then a signal.
+/// A flow that awaits this many children, and then a signal.
 #[derive(Serialize, Deserialize)]
 struct Order(usize);
 

@@ -31,7 +31,7 @@ pub(crate) struct Read {
     slowest_ms: f64,
     /// Whether the response says that it is an estimate or was cut short.
     is_partial: bool,
-    /// The longest that a job took from its enqueue to its outcome meanwhile.
+    /// The longest time from a job's enqueue to its outcome during these requests.
     slowest_job_ms: f64,
 }
 
@@ -65,7 +65,7 @@ pub(crate) async fn time(
         let (mut times, mut response) = (Vec::new(), Value::Null);
         let asking = async {
             for _ in 0..REPEATS {
-                // As from a person. A node makes requests wait if they follow each other at once.
+                // Pause as a person would, because a node throttles back-to-back requests.
                 tokio::time::sleep(Duration::from_millis(400)).await;
                 let began = Instant::now();
                 response = http::get(cluster.pages[0], &path).await;

@@ -1,4 +1,4 @@
-//! Measures what ten open pages and a scrape of each node every 5 s cost.
+//! Measures the cost of ten open dashboard pages, plus a scrape of each node every 5 s.
 //!
 //! The throughput of no-op jobs varies by far more than that cost from one second to the next. One mesh
 //! therefore runs jobs without a break, and the viewers send each second's requests at once. The nodes'
@@ -32,7 +32,7 @@ const LISTS: [&str; 3] = [
 const SCRAPE_S: usize = 5;
 /// The shortest watched slice. A count or a slow request extends it.
 const WATCHED: Duration = Duration::from_millis(250);
-/// The rest of a second, on average.
+/// The pause between watched slices. On average, a slice and a pause add up to one second.
 const PAUSE_MS: RangeInclusive<u64> = 500..=1_000;
 const WARM_UP_S: usize = 10;
 const CALLERS: usize = 8;
@@ -68,7 +68,7 @@ async fn watch(cluster: &Dashboards, nth: usize) {
     join_all(cluster.nodes.iter().map(|node| node.overviews().unwatch())).await;
 }
 
-/// How much a reading grew in some time.
+/// The growth of a counter over one interval.
 #[derive(Clone, Copy)]
 struct Slice {
     growth: f64,
@@ -96,7 +96,7 @@ async fn effect(cluster: &Dashboards, seconds: usize, reading: impl Fn() -> f64)
     for nth in 0..seconds.min(WARM_UP_S) {
         tokio::join!(watch(cluster, nth), sleep(Duration::from_secs(1)));
     }
-    // The pauses vary, so that the slices do not keep step with a timer of the nodes.
+    // The pauses vary, so that the slices do not synchronize with the nodes' timers.
     let mut rng = fastrand::Rng::with_seed(1);
     let mut pause = || sleep(Duration::from_millis(rng.u64(PAUSE_MS)));
     let (mut pauses, mut watched) = (vec![Slice::of(&reading, pause()).await], Vec::new());

@@ -19,18 +19,19 @@ use crate::worker::Role;
 
 /// Passes submitted one after another in a round.
 const SINGLES: usize = 2_000;
-/// Batches of a round, how large each is, and how many are in flight.
+/// The number of batches in a round.
 const BATCHES: usize = 4_000;
 const BATCH: usize = 64;
 const BATCHES_IN_FLIGHT: usize = 6;
 
-/// What one round brought.
+/// The results of one round.
 pub(crate) struct Actors {
-    /// A bare echo between two actors of one arbiter, and the wake of that arbiter by another thread.
+    /// The baseline: an echo between two actors on one arbiter, plus a wake-up of that arbiter from
+    /// another thread.
     pub(crate) floor_ns: f64,
-    /// `Submit`, awaited one at a time.
+    /// The time per `Submit`, awaited one at a time.
     pub(crate) submit_ns: f64,
-    /// Passes a second in batches of 64.
+    /// Passes per second in batches of 64.
     pub(crate) batch_per_s: f64,
 }
 
@@ -76,7 +77,7 @@ async fn echo_ns() -> f64 {
     begun.elapsed().as_nanos() as f64 / SINGLES as f64
 }
 
-/// From a request that a spinning thread sees at once, to the arbiter that it wakes.
+/// Returns the nanoseconds for a spinning thread to see a request and wake the arbiter.
 async fn wake_ns() -> f64 {
     let asked = Arc::new(AtomicU64::new(0));
     let (senders, mut receive) = mpsc::unbounded_channel::<oneshot::Sender<()>>();
@@ -87,7 +88,7 @@ async fn wake_ns() -> f64 {
                 std::hint::spin_loop();
             }
             let sender = receive.blocking_recv().expect("sent before the round is asked for");
-            // The arbiter waits for it.
+            // Cannot fail, because the arbiter awaits the receiver.
             let _ = sender.send(());
         }
     });

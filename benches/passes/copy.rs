@@ -20,22 +20,22 @@ use meshwork_actors::passes::directory::host::PassHost;
 use crate::common::shared_directory;
 use crate::worker::{KEEP, Role};
 
-/// How many are in flight at once, on both sides.
+/// The number of transfers in flight, in both versions.
 pub(crate) const DEPTH: usize = 16;
 
 const BYTES: usize = 64 << 10;
 const WARM_UP: usize = 2_000;
 const COPIES: usize = 20_000;
 
-/// Transfers a second.
+/// Transfers per second.
 pub(crate) struct Rates {
-    /// As passes.
+    /// The rate with passes.
     pub(crate) passes: f64,
-    /// By hand.
+    /// The rate of the hand-written copy.
     pub(crate) by_hand: f64,
 }
 
-/// One measurement of both; who is first alternates with the rounds.
+/// Measures both versions once. Their order alternates between rounds.
 pub(crate) fn rates_per_s(round: usize) -> Rates {
     if round.is_multiple_of(2) {
         Rates { passes: passes_per_s(), by_hand: by_hand_per_s() }
@@ -98,14 +98,14 @@ fn per_s(mut pump: impl FnMut(usize)) -> f64 {
 const EMPTY: u64 = 0;
 const FULL: u64 = 1;
 
-/// Bytes, and whose turn it is: of who puts while it is empty, of who takes while it is full.
+/// A buffer that belongs to the producer while it is empty, and to the consumer while it is full.
 struct Buffer {
     turn: Line,
-    /// Never waited for: the turn says who may lock it.
+    /// Never contended, because `turn` decides which side may lock it.
     bytes: Mutex<Vec<u8>>,
 }
 
-/// A word on a cache line of its own, and its neighbour's, which is fetched with it.
+/// A word padded to two cache lines, because the CPU prefetches the adjacent line.
 #[repr(align(128))]
 struct Line(AtomicU64);
 
@@ -136,7 +136,7 @@ impl Buffer {
     }
 }
 
-/// Copies out of each buffer in turn, as soon as it is full.
+/// Cycles through the buffers, and copies out of each as soon as it is full.
 fn take_until_stopped(buffers: &[Buffer], stop: &AtomicBool) {
     let mut bytes = vec![0; BYTES];
     for buffer in buffers.iter().cycle() {

@@ -12,14 +12,14 @@ use crate::common::process::Process;
 use crate::common::shared_directory;
 use crate::worker::{HANG, Role, monotonic_ns};
 
-/// Workers that are killed.
+/// The number of workers to kill.
 const KILLS: usize = 25;
-/// A pass that does not say in this time that it runs has failed.
+/// The timeout for a pass to report that it has started.
 const BEGINS_WITHIN: Duration = Duration::from_secs(5);
-/// Until workers sleep, and the watchdog has seen them.
+/// The time for workers to fall asleep, and for the watchdog to see them.
 const SETTLE: Duration = Duration::from_millis(150);
 
-/// Milliseconds from each kill until the second attempt began.
+/// Returns the milliseconds from each kill until the second attempt started.
 pub(crate) fn times_ms() -> Vec<f64> {
     let directory = shared_directory();
     let path = directory.path().to_owned();
@@ -50,7 +50,7 @@ fn kills_ms(client: &PassClient, directory: &Path) -> Vec<f64> {
             let pid = u32::from_le_bytes(pid);
             let victim = workers.iter().position(|worker: &Process| worker.0.id() == pid);
             let victim = victim.expect("it runs in one of the workers");
-            // Past the bookkeeping of a pass that has just begun.
+            // Let the worker finish the bookkeeping for the pass's start.
             std::thread::sleep(Duration::from_millis(2));
             let killed_ns = monotonic_ns();
             workers[victim].0.kill().expect("it was not waited for yet");
@@ -61,7 +61,7 @@ fn kills_ms(client: &PassClient, directory: &Path) -> Vec<f64> {
         .collect()
 }
 
-/// When the second attempt of the pass began.
+/// Waits for the pass's second attempt, and returns its start time.
 fn second_attempt(client: &PassClient) -> u64 {
     let mut began_ns = None;
     while began_ns.is_none() {

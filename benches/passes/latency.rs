@@ -12,12 +12,12 @@ use crate::common::scenario::pump;
 use crate::common::{median, shared_directory};
 use crate::worker::Role;
 
-/// Back to back, in batches that the clock is read between.
+/// The number of timed batches of back-to-back round trips.
 const BATCHES: usize = 100;
 const BATCH: u64 = 1_000;
 /// How long an idle worker is watched.
 const WATCHED: Duration = Duration::from_secs(5);
-/// Passes before that.
+/// The number of passes that the worker runs before it goes idle.
 const WARM_UP: u64 = 50_000;
 
 /// A client and a worker process. Fields are dropped in this order: the worker before its files.
@@ -28,7 +28,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// A fresh directory, a client of it, and a worker.
+    /// Creates a new directory with one client and one worker.
     pub(crate) fn open(spin: Spin) -> Self {
         let directory = shared_directory();
         let echoes = Echoes::join(directory.path());
@@ -36,7 +36,7 @@ impl Bench {
         Self { echoes, worker, _directory: directory }
     }
 
-    /// The round trip of one pass after another: the median of batches.
+    /// Returns the round-trip time with one pass in flight, as the median over batches.
     pub(crate) fn rtt_depth1_ns(&mut self) -> f64 {
         let times = (0..BATCHES).map(|_| {
             let begin = Instant::now();
@@ -49,11 +49,11 @@ impl Bench {
     }
 }
 
-/// The share of a core that a worker process takes while there is nothing to do.
+/// Returns the percentage of a core that an idle worker process uses.
 pub(crate) fn idle_cpu_percent() -> f64 {
     let mut bench = Bench::open(Spin::Adaptive);
     pump(&mut bench.echoes, WARM_UP);
-    // It spins for a while after its last pass.
+    // The worker spins for a while after its last pass.
     std::thread::sleep(Duration::from_millis(200));
     let pid = bench.worker.0.id();
     let (begin, before) = (Instant::now(), cpu_time(pid));
@@ -62,8 +62,8 @@ pub(crate) fn idle_cpu_percent() -> f64 {
     100.0 * spent.as_secs_f64() / begin.elapsed().as_secs_f64()
 }
 
-/// The processor time of all threads of a process: in nanoseconds where the kernel counts them, or
-/// else in ticks of 10 ms.
+/// Returns the CPU time of all threads of a process. The resolution is 1 ns if the kernel has
+/// `schedstat`, and otherwise 10 ms.
 fn cpu_time(pid: u32) -> Duration {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
     let ns: Option<u64> = threads

@@ -31,12 +31,12 @@ use self::common::scan::scan_ns;
 use self::common::scenario;
 use self::latency::Bench;
 
-/// Measurements of each figure; the median counts.
+/// The number of measurements per figure. The median is reported.
 const ROUNDS: usize = 9;
 
 #[derive(Serialize)]
 struct Report {
-    /// Of the passes that were submitted, the share that came back as they should.
+    /// The fraction of submitted passes that returned the correct result.
     accepted: f64,
     throughput_per_s: f64,
     submit_ns: f64,
@@ -53,19 +53,20 @@ struct Report {
     actor_batch_per_s: f64,
     failover_ms: f64,
     copy_ratio_64k: f64,
-    /// Each round trip over its floor of the same round: medians.
+    /// This and the next two fields are median ratios of a round trip to its floor from the same
+    /// round.
     depth1_over_floor: f64,
     idle_spin_over_floor: f64,
     idle_sleep_over_floor: f64,
     #[serde(flatten)]
     counted: Option<Counted>,
-    /// It does not run otherwise.
+    /// Always `true`, because the benchmark does not run unpinned.
     pinned: bool,
     cpu: String,
     scale: Vec<scale::Row>,
 }
 
-/// Of one pass; locked instructions with 512 in flight.
+/// Counts per pass. Locked instructions are counted with 512 passes in flight.
 #[derive(Serialize)]
 struct Counted {
     transfers_512: f64,
@@ -74,7 +75,7 @@ struct Counted {
     locked_worker: f64,
 }
 
-/// What only the table says.
+/// The figures that appear in the table but not in the JSON.
 struct Beside {
     floors: Floors,
     sustained_ns: f64,
@@ -85,7 +86,8 @@ struct Beside {
     passes_64k_per_s: f64,
 }
 
-/// Round trips, and their floors of the same second: the host of a virtual machine moves its processors.
+/// Round trips and their floors. They are measured together, because a hypervisor may move the
+/// virtual CPUs.
 struct RoundTrips {
     floors: Floors,
     depth1_ns: f64,
@@ -197,7 +199,7 @@ fn rounds<T>(what: &str, mut measure: impl FnMut(usize) -> T) -> Vec<T> {
         .collect()
 }
 
-/// The same with this thread pinned as the client.
+/// Like `rounds`, with this thread pinned to the client's CPU.
 fn pinned_rounds<T>(what: &str, mut measure: impl FnMut() -> T) -> Vec<T> {
     pinning::on(&pinning::ALLOWED, || {
         rounds(what, |round| {
@@ -228,7 +230,7 @@ fn count() -> Option<Counted> {
     })
 }
 
-/// Its instructions are not decoded.
+/// Returns `None`, because only x86-64 instructions are decoded.
 #[cfg(not(target_arch = "x86_64"))]
 fn count() -> Option<Counted> {
     None

@@ -11,22 +11,23 @@ use crate::worker::{BUSY, Role};
 
 pub(crate) const WORKERS: [usize; 4] = [1, 2, 4, 8];
 const CLIENTS: [usize; 3] = [1, 2, 4];
-/// What a closure takes: nothing, where the rings are the bound, and enough for the processors to be.
+/// The closure's run times. At 0 the rings are the bottleneck, and at 20 µs the CPUs are.
 const WORK_US: [u8; 2] = [0, 20];
 
 const ROUNDS: usize = 3;
 const WARM_UP: Duration = Duration::from_millis(150);
 const WINDOW: Duration = Duration::from_millis(400);
 
-/// What more workers do for some clients; the arrays go by [`WORKERS`].
+/// The results for one number of clients. The arrays are indexed like [`WORKERS`].
 #[derive(Serialize)]
 pub(crate) struct Row {
     pub(crate) work_us: u8,
     pub(crate) clients: usize,
     pub(crate) per_s: [f64; 4],
-    /// Jain's index of the clients' passes: 1 where all have the same, 1/n where one has all.
+    /// Jain's fairness index of the clients' throughputs: 1 if all are equal, and 1/n if one client
+    /// has everything.
     pub(crate) fairness: [f64; 4],
-    /// The fewest workers that do nine tenths of the most.
+    /// The smallest number of workers that reaches 90 % of the best throughput.
     pub(crate) knee: usize,
 }
 
@@ -50,7 +51,7 @@ fn jain(shares: &[f64]) -> f64 {
     shares.iter().sum::<f64>().powi(2) / (shares.len() as f64 * squares)
 }
 
-/// Passes a second of each client, in the same window.
+/// Returns each client's passes per second over a common window.
 fn shares(work_us: u8, clients: usize, workers: usize) -> Vec<f64> {
     let directory = shared_directory();
     let worker = Role::Worker(directory.path().to_owned(), Spin::Adaptive);
@@ -71,7 +72,7 @@ fn client(directory: &Path, work_us: u8, from: Instant) -> f64 {
         while client.submit(&pass).is_ok() {}
         let ends = client.poll(|end| assert!(matches!(end.outcome, PassOutcome::Returned(_))));
         counted += if Instant::now() >= from { ends } else { 0 };
-        // Its processor may be a worker's too.
+        // Yield when idle, because a worker may share this CPU.
         match (ends, work_us) {
             (0, 0) => std::thread::yield_now(),
             (0, _) => std::thread::sleep(Duration::from_micros(32 * u64::from(work_us))),

@@ -5,9 +5,9 @@
 //! if the other side touched that line last, unless both sides have only read it since it was
 //! written. The first access to a line also counts.
 //!
-//! The worker runs 16 passes per turn, and the client collects and submits as many as it can. A
-//! side that finds no work polls once. Concurrent sides would also poll in the middle of each
-//! other's passes. Those polls depend on the machine's speed and are not counted.
+//! In each iteration, the worker runs 16 passes, and the client collects and submits as many as it
+//! can. A side that finds no work polls once. Concurrent sides would also poll in the middle of
+//! each other's passes. Those polls depend on the machine's speed and are not counted.
 
 use std::collections::HashMap;
 use std::ffi::c_void;
@@ -34,21 +34,22 @@ use nix::unistd::Pid;
 const LINE_BYTES: u64 = 64;
 const WORKER_TURN: u32 = 16;
 
-/// Passes at full speed, more than a lap of the ring; then stepped, to learn where the lines are; then counted.
+/// The passes that run untraced, which is more than one lap of the ring. `WARM_UP` passes are then
+/// single-stepped to learn each cache line's owner, before `COUNTED` passes are measured.
 const UNSEEN: u32 = 20_480;
 const WARM_UP: u32 = 128;
 const COUNTED: u32 = 128;
 
-/// What the process says, by signals to itself.
+/// The traced process marks its phases by raising these signals.
 const CLIENTS_TURN: Signal = Signal::SIGUSR1;
 const WORKERS_TURN: Signal = Signal::SIGUSR2;
 const COUNT: Signal = Signal::SIGALRM;
 const END: Signal = Signal::SIGTERM;
 
-/// Far more than it takes without optimisation.
+/// Far more instructions than even an unoptimized build needs.
 const STEPS_MAX: u32 = 20_000_000;
 
-/// Of one pass.
+/// The mean counts per pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Counts {
     pub(crate) transfers: f64,
@@ -56,9 +57,10 @@ pub(crate) struct Counts {
     pub(crate) locked_worker: f64,
 }
 
-/// In the process that is stepped: passes of 48 bytes each way, `depth` of them in flight.
+/// Runs the traced process: echoes passes of 48 bytes, with `depth` in flight.
 pub(crate) fn play(directory: &Path, depth: u32) {
-    // With one in flight the warm-up is a lap of the ring, so that it is known who had each of its lines last.
+    // At depth 1, the warm-up must cover a lap of the ring, so that the last user of each cache
+    // line is known.
     let geometry = Geometry { clients: 1, slots_per_client: depth.max(64), ..Geometry::default() };
     let (host, registry) =
         (PassHost::open(directory, Some(geometry)).expect("a directory"), PassRegistry::new());
@@ -152,7 +154,7 @@ impl Tracer {
         Self { pid, file, vdso, code, info, side: Side::Client, lines, transfers, locked }
     }
 
-    /// False at the end.
+    /// Executes one instruction. Returns `false` when the run is complete.
     fn step(&mut self) -> bool {
         let registers = ptrace::getregs(self.pid).expect(STOPPED);
         if self.vdso.contains(&registers.rip) {
@@ -166,15 +168,15 @@ impl Tracer {
             WaitStatus::Stopped(_, WORKERS_TURN) => self.side = Side::Worker,
             WaitStatus::Stopped(_, COUNT) => (self.transfers, self.locked) = Default::default(),
             WaitStatus::Stopped(_, END) => return false,
-            // Somebody outside holds everything up for a while.
+            // Another process has suspended or resumed the tracee.
             WaitStatus::Stopped(_, Signal::SIGSTOP | Signal::SIGCONT) => {}
             other => panic!("{other:?}"),
         }
         true
     }
 
-    /// Answers `clock_gettime` with zero. Steps are so slow that what is due ten times a second, once in a million
-    /// passes, would come at every few.
+    /// Makes `clock_gettime` return zero. Single-stepping is so slow that work due ten times per
+    /// second would otherwise run every few passes, instead of once in a million.
     fn stop_the_clock(&self, at: user_regs_struct) {
         for word in [at.rsi, at.rsi + 8] {
             ptrace::write(self.pid, word as *mut c_void, 0).expect(STOPPED);
@@ -228,8 +230,8 @@ fn read(pid: Pid, address: u64) -> u64 {
     ptrace::read(pid, address as *mut c_void).expect(STOPPED) as u64
 }
 
-/// Of a register that is part of an address. Segments begin at zero, but for that of a thread's own variables, which are
-/// not in the file either way.
+/// Returns the value of a register used in an address. Segment bases are taken as zero. That is
+/// wrong only for thread-local storage, which is not in the pass file.
 fn value_of(register: Register, r: &user_regs_struct) -> u64 {
     let low = [r.rax, r.rcx, r.rdx, r.rbx, r.rsp, r.rbp, r.rsi, r.rdi];
     let high = [r.r8, r.r9, r.r10, r.r11, r.r12, r.r13, r.r14, r.r15];

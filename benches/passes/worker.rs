@@ -12,12 +12,13 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::common::echo;
 use crate::common::process::{Process, ready_until_the_end};
 
-/// Copies its arguments out and returns nothing.
+/// A closure that copies its arguments out and returns nothing.
 pub(crate) const KEEP: &str = "keep";
-/// Computes for as many microseconds as its first byte says, and returns its arguments.
+/// A closure that spins for the number of microseconds in its first byte, and returns its
+/// arguments.
 pub(crate) const BUSY: &str = "busy";
-/// At the first attempt says which process it runs in, to the socket that its arguments name, and
-/// hangs; at a later one returns when it began.
+/// A closure whose first attempt sends its process id to the socket named in its arguments, and
+/// hangs. A later attempt returns its start time.
 pub(crate) const HANG: &str = "hang";
 
 /// Longer than any run of the benchmark.
@@ -25,14 +26,14 @@ const UNTIL_KILLED: Duration = Duration::from_secs(3_600);
 
 const WORKER: &str = "--worker";
 
-/// What this program is when it is run by itself.
+/// The role of this program when it runs as its own child process.
 pub(crate) enum Role {
     /// A pass worker in this directory.
     Worker(PathBuf, Spin),
 }
 
 impl Role {
-    /// The role that the arguments name, if they name one.
+    /// Parses the role from the command line, if there is one.
     pub(crate) fn parse(args: &[String]) -> Option<Self> {
         match args {
             [role, directory, spin] if role == WORKER => {
@@ -45,7 +46,7 @@ impl Role {
         }
     }
 
-    /// Does it until the process that started this one ends it.
+    /// Performs the role until the parent stops this process.
     pub(crate) fn run(self) {
         match self {
             Self::Worker(directory, spin) => {
@@ -55,7 +56,7 @@ impl Role {
         }
     }
 
-    /// Starts a process that does it.
+    /// Starts a child process in this role.
     pub(crate) fn start(&self) -> Process {
         Process::start(&self.args())
     }
@@ -109,7 +110,7 @@ fn registry() -> PassRegistry {
     registry
 }
 
-/// Nanoseconds of a clock that all processes share.
+/// Reads the system-wide monotonic clock, in nanoseconds.
 pub(crate) fn monotonic_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs()

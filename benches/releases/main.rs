@@ -1,4 +1,4 @@
-//! Runs the headline workloads with this source tree and with an earlier release, in turns.
+//! Runs the headline workloads alternately with this source tree and with an earlier release.
 //!
 //! Run with `cargo bench --bench releases [-- WORKLOAD.. --against=COMMIT --rounds=N --json]`. Each
 //! figure, the ratio too, is the median of its rounds. Every run has its own process and database. The
@@ -52,7 +52,7 @@ struct Row {
     of_plain: Option<f64>,
 }
 
-/// Runs a command to its successful end, and returns its output.
+/// Runs a command, asserts that it succeeds, and returns its output.
 fn output(command: &mut Command) -> String {
     let output = command.stderr(Stdio::inherit()).output().expect("the program starts");
     assert!(output.status.success(), "{command:?} has failed");
@@ -85,7 +85,7 @@ fn export(root: &Path, commit: &str) -> PathBuf {
 /// Builds the workloads in a source tree, and returns the program.
 fn build(tree: &Path, packages: &[&str]) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
-    // Cargo would take the two trees' crates for the same ones if they shared a target folder.
+    // With a shared target folder, cargo would confuse the crates of the two trees.
     cargo.current_dir(tree).arg("bench").arg("--target-dir").arg(tree.join("target"));
     cargo.args(packages).args(["--bench", "workloads", "--no-run"]);
     // Build scripts watch some of the variables that cargo sets for a benchmark, and would run again.
@@ -103,7 +103,8 @@ fn build(tree: &Path, packages: &[&str]) -> PathBuf {
     messages.lines().rev().find_map(program).expect("cargo names the program")
 }
 
-/// Each function's share of the time in all of them, which includes waits for locks and for a CPU.
+/// Selects each SQL function's share of the total function time, including waits for locks and for
+/// a CPU.
 const PROFILE: &str = "
     SELECT format('%8s %% %s, %s calls', round(100 * self_time / sum(self_time) OVER ()), funcname, calls)
     FROM pg_stat_user_functions ORDER BY self_time DESC LIMIT 10";
@@ -124,7 +125,7 @@ fn measure(server: &Server, program: &Path, workload: &str, is_profiled: bool) -
         std::thread::sleep(std::time::Duration::from_secs(1));
         println!("{}", server.ask(&database, PROFILE));
     }
-    // Its vacuum would disturb the next run.
+    // Drop the database, because vacuuming it would disturb the next run.
     server.ask("postgres", &format!("DROP DATABASE {database} WITH (FORCE)"));
     figure.trim().parse().expect("a workload prints a number")
 }
@@ -146,7 +147,7 @@ fn main() -> ExitCode {
     let root =
         Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is in a workspace");
     let old = export(root, against);
-    // Naming the package selects fewer features, with which this tree would be built a second time.
+    // This tree is built without `-p`, which would select fewer features and force a rebuild.
     let programs = [build(&old, &["-p", "meshwork-benches"]), build(root, &[])];
 
     let (server, mut rows) = (Server::start(true), Vec::new());

@@ -92,7 +92,7 @@ impl Cluster {
         jobs as f64 / began.elapsed().as_secs_f64()
     }
 
-    /// Returns the percentage of the time for which 50 ms jobs use two places.
+    /// Returns the utilization, in percent, of a limit with two permits by 50 ms jobs.
     async fn use_of_limit(self, target: LimitTarget) -> f64 {
         let cluster = self.limit(target, 2).await;
         cluster.enqueue(500, |_| job(50).tenant("acme").limit("acme")).await;

@@ -20,12 +20,14 @@ fn addressee() -> Addressee {
     Addressee { node: NodeId::new("us-east-1").expect("a name"), generation: Generation(1) }
 }
 
-/// A full datagram that no node of the benchmark opens, and that each has to read to its end to see it.
+/// Returns a full-size datagram that fails authentication, but only after a node has read all of
+/// it.
 pub(crate) fn forged(mesh: MeshId) -> Vec<u8> {
     seal(&key(), mesh, &addressee(), 1, &random(), &MESSAGE)
 }
 
-/// Microseconds for both, the call for the nonce included; and the bytes that sealing adds.
+/// Returns the microseconds to seal and open a datagram, including nonce generation, and the bytes
+/// that sealing adds.
 pub(crate) fn seal_and_open() -> (f64, usize) {
     const BATCH: u32 = 2_000;
     let (key, to, mesh) = (key(), addressee(), MeshId(1));

@@ -19,7 +19,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::datagram::{forged, key};
 
-/// Sealed nodes that know each other, over a store on the caller's thread.
+/// A mesh of nodes with encryption, whose store runs on the caller's thread.
 pub(crate) struct SealedMesh {
     pub(crate) nodes: Cluster,
     pub(crate) store: StoreHandle,
@@ -61,21 +61,23 @@ impl SealedMesh {
     }
 }
 
-/// The stages at which a node sends in the clear, and sealed: it can go from one to the other and lose nothing.
+/// The modes in which a node sends plaintext and ciphertext. A node can switch between them without
+/// losing messages.
 pub(crate) const CLEAR_AND_SEALED: [Encryption; 2] = [Encryption::Accept, Encryption::Send];
 
 pub(crate) fn keyring(encryption: Encryption) -> Keyring {
     Keyring::new([key()]).expect("one key").with_encryption(encryption)
 }
 
-/// The cores that 64 nodes take in the clear, and the same nodes sealed over that.
+/// Returns the cores that 64 nodes use without encryption, and the ratio of encrypted to plaintext
+/// CPU use.
 pub(crate) async fn processor_time() -> (f64, f64) {
     let (control, work) = (Arbiter::new().handle(), Arbiter::current());
     let placement =
         Placement::default().control(control).work(work.clone()).tenant(work.clone()).store(work);
     let cluster = SealedMesh::start(64, |_, node| node.placement(placement.clone())).await;
     cluster.set(Encryption::Send).await;
-    // Until the news of the joins has been told.
+    // Wait for the gossip about the joins to subside.
     sleep(Duration::from_secs(5)).await;
     let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("a time");
     let mut pairs = [[0.0; 2]; 15];
@@ -97,7 +99,7 @@ pub(crate) struct Junk {
     pub(crate) missed_probes: u64,
 }
 
-/// Ten seconds of 60,000 forged datagrams a second.
+/// Floods a node with 60,000 forged datagrams per second for ten seconds.
 pub(crate) async fn junk() -> Junk {
     const MILLISECONDS: u64 = 10_000;
     const EACH: u64 = 60;
@@ -112,7 +114,7 @@ pub(crate) async fn junk() -> Junk {
         began.elapsed()
     });
     let took = flood.await.expect("the flood ends");
-    // For the probes in flight to end.
+    // Let the probes in flight finish.
     sleep(Duration::from_millis(500)).await;
     let read = cluster.nodes[0].metrics().datagrams_unauthentic;
     let missed_probes = cluster

@@ -38,7 +38,7 @@ async fn hold(_: Digest) -> Result<(), JobError> {
     std::future::pending().await
 }
 
-/// Microseconds of a steal in the clear, and a sealed one over that.
+/// Returns the microseconds of a plaintext steal, and the ratio of an encrypted steal to it.
 pub(crate) async fn compare() -> (f64, f64) {
     let cluster = SealedMesh::start(2, |n, node| {
         node.job(hold).slots(1).stealing(n == 0).buffer(8 * BATCH).steal_rate_limit(0)

@@ -28,7 +28,7 @@ const JOBS: usize = 30_000;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Runs this many steps, or else awaits a signal. The result is the time at which it has done so.
+/// A flow that runs this many steps, or awaits a signal if `None`. It returns its finish time.
 #[derive(Serialize, Deserialize)]
 struct Flow(Option<usize>);
 
@@ -56,7 +56,7 @@ async fn cost(cpu: &ServerCpu, units: usize, work: impl Future) -> Result<f64> {
     Ok(cpu.read()?.saturating_sub(before).as_secs_f64() * 1e6 / units as f64)
 }
 
-/// Returns jobs that have begun to wait.
+/// Enqueues `count` flows, and returns once all are waiting for a signal.
 async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
     let jobs = (0..count).map(|n| cluster[n % NODES].enqueue(Enqueue::new(&Flow(None))));
     let tickets = try_join_all(jobs).await?;
@@ -66,7 +66,7 @@ async fn waiters(cluster: &Cluster, count: usize) -> Result<Vec<Ticket<Flow>>> {
     Ok(tickets)
 }
 
-/// Measures the cost of a step, and that of a signal with the end of its job.
+/// Measures the cost of a step, and the cost of a signal including its job's completion.
 async fn costs(cluster: &Cluster, cpu: &ServerCpu, it: &mut Figures) -> Result<()> {
     let noop = it
         .add("noop_us", cost(cpu, JOBS, cluster.backlog(0..JOBS, |_| Enqueue::new(&NoOp))).await?);

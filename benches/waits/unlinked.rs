@@ -111,9 +111,10 @@ async fn commit_ms(sql: &tokio_postgres::Client) -> Result<f64> {
 }
 
 struct Measured {
-    /// The three times of a node, the idle load and the time of a commit.
+    /// A node's enqueue, signal and cancellation latencies, followed by the idle load and the
+    /// commit time.
     costs: Vec<f64>,
-    /// The three times of a client.
+    /// A client's enqueue, signal and cancellation latencies.
     client: Vec<f64>,
     slot_use: f64,
 }

@@ -33,18 +33,18 @@ use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
 use crate::runtime::work::WORK;
 
-/// Whose handler an arbiter polls now, and since when: written there before and after each poll, and read by
-/// other threads, for one that is blocked cannot say so.
+/// The handler that an arbiter is polling, and when the poll began. The arbiter writes this around
+/// each poll and other threads read it, because a blocked thread cannot report itself.
 #[derive(Debug, Default)]
 pub struct Polling {
-    /// In microseconds; 0 between two polls.
+    /// The start of the current poll in microseconds, or 0 between polls.
     since_us: AtomicU64,
     serial: AtomicU64,
 }
 
 impl Polling {
     fn begin(&self, now: Instant, Serial(serial): Serial) {
-        // Who reads this number sees that the poll before is over.
+        // `Release`: a thread that reads this serial also sees that the previous poll has ended.
         self.serial.store(serial, Ordering::Release);
         self.since_us.store(now.as_micros(), Ordering::Release);
     }
@@ -53,7 +53,7 @@ impl Polling {
         self.since_us.store(0, Ordering::Release);
     }
 
-    /// The job that is polled for longer than a poll should last.
+    /// Returns the job whose current poll has lasted at least `LONG_POLL`, if any.
     pub fn blocked_by(&self, now: Instant) -> Option<Serial> {
         let since_us = self.since_us.load(Ordering::Acquire);
         let serial = self.serial.load(Ordering::Acquire);
@@ -64,14 +64,14 @@ impl Polling {
     }
 }
 
-/// An attempt that is polled only while the lease holds that its job was claimed under; `None` when that ran
-/// out.
+/// A future that polls an attempt only while the lease of its claim is valid. Resolves to `None` if
+/// that lease expires.
 pub(crate) struct Leased<F, T> {
     pub(crate) identity: Arc<Identity>,
     pub(crate) generation: Generation,
     pub(crate) serial: Serial,
     pub(crate) polling: Arc<Polling>,
-    /// Told of each poll that was longer than it should be.
+    /// Called with the duration of each poll that lasted at least `LONG_POLL`.
     pub(crate) was_long: F,
     pub(crate) inner: Pin<Box<dyn Future<Output = T>>>,
 }
@@ -113,7 +113,7 @@ pub(crate) fn warn_of_long_poll(warnings: &Throttle, spec: &JobSpec, took: Durat
 pub(crate) fn executor_for(tenants: Arc<Tenants>, metrics: &Metrics) -> FairExecutor {
     let options = ExecutorOptions {
         weight: Rc::new(move |tenant| tenants.of(tenant).share()),
-        // The node's slots and seats are the bound.
+        // The node's job slots and turn slots already limit the number of futures.
         tenant_max: usize::MAX,
         max: usize::MAX,
         ..ExecutorOptions::default()
@@ -137,9 +137,10 @@ pub(crate) fn span_of(attempt: &Attempt) -> tracing::Span {
     span
 }
 
-/// Tracks when aborted handlers are really gone. One that blocks its thread takes its time.
+/// Tracks when aborted handlers have been dropped. A handler that blocks its thread is dropped
+/// late.
 pub(crate) struct Alive {
-    /// Nothing is ever sent. The channel ends with the last sender.
+    /// Nothing is ever sent. The channel closes when the last sender is dropped.
     channel: (mpsc::Sender<()>, mpsc::Receiver<()>),
     aborted: Shared<LocalBoxFuture<'static, ()>>,
 }
@@ -173,8 +174,8 @@ impl Alive {
     }
 }
 
-/// Runs one attempt to its end. All code of the handler runs inside the guarded future: where it is
-/// made, polled, timed out or dropped, a panic of it is the end of the attempt and nothing else.
+/// Runs one attempt to completion. A panic while the handler is created, polled or dropped ends
+/// only the attempt, because all handler code runs inside a guarded future.
 ///
 /// Once its job is cancelled, the handler has `grace` to return.
 pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duration) -> AttemptEnd {
@@ -191,11 +192,12 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
         end = timed(limit, run) => end,
         () = cancelled_for(cancelled, grace) => AttemptEnd::Cancelled,
     };
-    // The outcome follows every item, also after a timeout or a panic.
+    // Flush the output before the outcome is reported, even after a timeout or a panic.
     if let Some(output) = steps.output.get() {
         Box::pin(output.finish(matches!(end, AttemptEnd::Succeeded(_)))).await;
     }
-    // A sleep uses up no attempt, even if the time ran out while it waited for other steps.
+    // A sleep does not consume an attempt, even if the attempt timed out while the sleep waited for
+    // other steps.
     if matches!(end, AttemptEnd::TimedOut { .. })
         && let Some(snooze) = steps.get().and_then(|mut flow| flow.on_timeout.take())
     {
@@ -232,7 +234,7 @@ pub async fn attempted(handlers: Arc<Handlers>, attempt: Attempt, grace: Duratio
     }
 }
 
-/// The pause after attempt number `attempt`, where the handler's options compute it.
+/// Returns the backoff after attempt number `attempt`, if the handler has a backoff function.
 fn own_backoff(runner: &dyn Runner, attempt: u32) -> Option<Duration> {
     guarded(|| runner.backoff(attempt)).unwrap_or_else(|panic| {
         tracing::error!(
@@ -244,10 +246,10 @@ fn own_backoff(runner: &dyn Runner, attempt: u32) -> Option<Duration> {
     })
 }
 
-/// Returns when the job was cancelled, and `grace` has passed since.
+/// Completes `grace` after the job is cancelled.
 async fn cancelled_for(mut cancelled: watch::Receiver<bool>, grace: Duration) {
     if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
-        // Who could say so has gone, and takes the handler with it.
+        // The sender was dropped, so the handler is about to be dropped too.
         std::future::pending::<()>().await;
     }
     actix_rt::time::sleep(grace).await;
@@ -258,7 +260,7 @@ tokio::task_local! {
     pub static TEST_TIMER: fn(Duration) -> BoxFuture<'static, ()>;
 }
 
-/// The end of an attempt that may take so long; what `run` fails with is a panic's text.
+/// Runs an attempt with an optional timeout. An error from `run` is a panic message.
 pub async fn timed(
     limit: Option<Duration>,
     run: impl Future<Output = Result<AttemptEnd, String>>,

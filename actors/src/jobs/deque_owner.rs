@@ -27,7 +27,7 @@
 //! - [`RequestFailed`] to the lease keeper;
 //! - hints and nudges to peers.
 //!
-//! The jobs that arrive in one turn are batched into one insert ([`PendingInserts`]).
+//! The jobs that arrive in one time slice are batched into one insert ([`PendingInserts`]).
 
 mod requests;
 
@@ -79,7 +79,7 @@ use crate::store::notices::Notices;
 /// Replies to one enqueue request.
 type Caller = oneshot::Sender<Result<Vec<Accepted>, EnqueueError>>;
 
-/// The turn has ended, so the accepted jobs are sent to the store.
+/// Sends the accepted jobs to the store at the end of a time slice.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct FlushInserts;
@@ -91,12 +91,12 @@ struct InsertAnswered {
     answer: StoreResult<Vec<Inserted>>,
 }
 
-/// Answers that only the machine needs.
+/// A reply that is forwarded unchanged to the state machine.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Answered(Input);
 
-/// What the owner sends to.
+/// The recipients of the deque owner's messages.
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
@@ -116,19 +116,19 @@ pub struct Recipients {
     pub hints: Hints,
 }
 
-/// What the owner is built with.
+/// The dependencies of a deque owner.
 pub struct Setup {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<Identity>,
-    /// Its counters.
+    /// This node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Where it says how much waits.
+    /// The cell in which the deque's length is published.
     pub load: Arc<LoadCell>,
     /// The owner of each key, as a snapshot.
     pub ring: Arc<ArcSwap<HashRing>>,
-    /// Who else there is.
+    /// A snapshot of the member table.
     pub table: Arc<ArcSwap<MemberTable>>,
-    /// Attempts of jobs that do not say how many, by handler.
+    /// The default attempt limit of each handler.
     pub max_attempts: BTreeMap<HandlerName, u32>,
     /// The store's notifications of jobs that no node has accepted, if it sends any.
     pub notices: Option<Notices>,
@@ -140,17 +140,17 @@ pub struct Setup {
 pub struct DequeOwner {
     driver: Driver<Dispatcher>,
     setup: Setup,
-    /// What the machine was told last.
+    /// The snapshot that the state machine received last.
     ring: Arc<HashRing>,
     table: Arc<MemberTable>,
     generation: Option<Generation>,
     /// The counters that the metrics already include.
     counted: DequeCounters,
-    /// What one turn has accepted.
+    /// The jobs accepted in the current time slice.
     inserts: PendingInserts<Caller>,
     /// Keeps a flood of failed inserts away from the lease keeper's arbiter.
     failures: Throttle,
-    /// What the current dispatch has for the host of actors.
+    /// The events that the current dispatch has produced for `ActorHost`.
     news: Vec<Tidings>,
     recipients: Recipients,
 }
@@ -173,8 +173,8 @@ impl DequeOwner {
         }
     }
 
-    /// Accepts all of these or none, and answers when the store has them. What a handler of this node enqueues is
-    /// accepted also while the node shuts down.
+    /// Accepts all of the jobs or none, and completes when they are stored. Jobs enqueued by this
+    /// node's handlers are accepted even during shutdown.
     pub(super) fn enqueue(
         &mut self,
         mut requests: Vec<UntypedEnqueue>,
@@ -202,13 +202,13 @@ impl DequeOwner {
                 return Box::pin(async { Err(error) });
             }
         };
-        // What gives way to these is the store's before they are.
+        // Release any displaced jobs to the store before the new ones are inserted.
         self.dispatch(ctx);
         let (caller, accepted) = oneshot::channel();
         if self.inserts.push(plans, caller) {
             ctx.notify(FlushInserts);
         }
-        // Without an answer: the store may have them, and nobody here can say.
+        // If no reply arrives, it is unknown whether the jobs were stored.
         let stopped = || Err(EnqueueError::Store(StoreError::Stopped));
         Box::pin(async move {
             let _spans = spans;
@@ -221,7 +221,8 @@ impl DequeOwner {
         Input::Members(Colleague::all(&identity.node, self.table.present(), &identity.links()))
     }
 
-    /// Sends what was accepted so far to the store. Due before whatever depends on its being there.
+    /// Sends the jobs accepted so far to the store. Call this before any request that must see
+    /// them.
     fn flush_inserts(&mut self, me: &Addr<Self>) {
         let batches = self.inserts.take();
         self.insert(batches, me);
@@ -514,7 +515,7 @@ impl Handler<MembershipChanged> for DequeOwner {
         if matches!(event.change, Change::Died | Change::Left) {
             self.input(Input::PeerEnded(event.member.id), ctx);
         } else {
-            // Who it is, and what it runs, is in the table.
+            // The member's details and handlers are read from the member table.
             self.refresh();
             self.dispatch(ctx);
         }

@@ -1,4 +1,4 @@
-//! Enqueues jobs from a process that is no node, such as a client or the command line.
+//! Enqueues jobs from a process that is not a node, such as a client or the command line.
 
 use meshwork_protocol::id::{Generation, NodeId, Owner};
 use meshwork_protocol::membership::hash_ring::{HashRing, VIRTUAL_NODES};
@@ -10,7 +10,7 @@ use crate::request::checks::{checked_job, checked_requests};
 use crate::runtime::clock::unix_ms;
 use crate::store::messages::StoreHandle;
 
-/// Returns the name that stands for a node in the jobs that no node has accepted.
+/// Returns the placeholder origin of jobs that were enqueued without a node.
 pub fn origin() -> NodeId {
     NodeId::new("(enqueue)").expect("visible text")
 }
@@ -44,7 +44,7 @@ impl Placer {
     /// Returns an [`EnqueueError`] if the job exceeds a limit.
     pub fn place(&self, request: UntypedEnqueue) -> Result<NewJob, EnqueueError> {
         let spec = checked_job(request.into_detached_job(&self.origin, unix_ms()))?;
-        // Jobs without a key are spread as if their id were one.
+        // A job without a key is placed by its id.
         let owner = match &spec.key {
             Some(key) => self.ring.owner_of(key),
             None => self.ring.owner_of(&spec.id.to_string()),

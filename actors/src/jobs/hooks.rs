@@ -39,7 +39,7 @@ pub enum AttemptResult<'a> {
 }
 
 impl<'a> AttemptResult<'a> {
-    /// Of an attempt that ended so; `None` if it did not come to its end.
+    /// Converts the result of an attempt. `None` means that the attempt was aborted.
     pub(crate) fn of(end: Option<&'a AttemptEnd>) -> Self {
         match end {
             Some(AttemptEnd::Succeeded(_) | AttemptEnd::Recorded(_) | AttemptEnd::Led { .. }) => {
@@ -88,18 +88,19 @@ impl<'a> AttemptResult<'a> {
     }
 }
 
-/// Is told of each attempt, on the arbiter and within the span of its handler.
+/// Callbacks around each attempt. They run on the handler's arbiter, inside its span.
 pub trait Hook: Send + Sync {
-    /// The attempt begins.
+    /// Called when the attempt starts.
     fn before(&self, attempt: &Attempt);
-    /// It has ended, this long after it began.
+    /// Called when the attempt has finished, after running for `ran`.
     fn after(&self, attempt: &Attempt, result: AttemptResult<'_>, ran: Duration);
 }
 
 /// The hooks of a node.
 pub type Hooks = Arc<[Box<dyn Hook>]>;
 
-/// An attempt whose begin its hooks were told. They hear of its end in any case.
+/// A guard for an attempt whose `before` hooks have run. It calls the `after` hooks even if it is
+/// dropped.
 pub(super) struct Hooked {
     hooks: Hooks,
     attempt: Attempt,
@@ -107,7 +108,7 @@ pub(super) struct Hooked {
     has_ended: bool,
 }
 
-/// Runs an attempt that no shard has begun, between the calls of the hooks.
+/// Runs an attempt between the `before` and `after` hooks. Used for attempts that no shard starts.
 pub async fn hooked(
     hooks: &Hooks,
     attempt: Attempt,
@@ -131,7 +132,7 @@ impl Hooked {
         self.tell(result);
     }
 
-    /// The last hook first: what they open and close is nested.
+    /// Calls the `after` hooks in reverse order, so that the hooks nest.
     fn tell(&mut self, result: AttemptResult<'_>) {
         self.has_ended = true;
         let ran = Clock.now().saturating_since(self.since);

@@ -57,12 +57,12 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::process::{has_ended, have_handlers_ended};
 use crate::store::messages::{AskStore, Call};
 
-/// An answer to what the keeper asked for.
+/// The reply to one of the lease keeper's requests.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Answered(Input);
 
-/// What the keeper sends to.
+/// The recipients of the lease keeper's messages.
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
@@ -96,41 +96,41 @@ pub struct Recipients {
     pub hints: Hints,
 }
 
-/// The store, by what is asked of it here.
+/// The store's recipients, one for each request that the lease keeper sends.
 pub struct StoreRecipients {
-    /// The own lease.
+    /// Renews this node's lease.
     pub renew: Recipient<Call<Renew>>,
-    /// Those of others.
+    /// Lists the leases of other nodes.
     pub leases: Recipient<Call<Leases>>,
-    /// Leases that ran out.
+    /// Reaps expired leases.
     pub reap: Recipient<Call<Reap>>,
-    /// What the store says is claimed here.
+    /// Lists the claims of a node.
     pub claims_of: Recipient<Call<ClaimsOf>>,
-    /// Claims that nobody here remembers.
+    /// Recovers claims that this node is not tracking.
     pub readopt: Recipient<Call<Readopt>>,
-    /// Attempts that the store shows as running here, but that do not run.
+    /// Ends attempts that the store wrongly shows as running on this node.
     pub finish: Recipient<Call<Finish>>,
-    /// The unstarted claims of dead members.
+    /// Releases the unstarted claims of dead members.
     pub release: Recipient<Call<Release>>,
-    /// The next generation.
+    /// Registers the next generation.
     pub register: Recipient<Call<Register>>,
 }
 
-/// What the keeper is built with.
+/// The dependencies of a lease keeper.
 pub struct Setup {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<Identity>,
-    /// Its counters.
+    /// This node's metrics.
     pub metrics: Arc<Metrics>,
     /// Shows whether the node has held jobs.
     pub load: Arc<LoadCell>,
 }
 
-/// The actor.
+/// The actor that renews this node's lease and reaps expired leases.
 pub struct LeaseKeeper {
     driver: Driver<LeaseHolder>,
     setup: Setup,
-    /// The processes of the leases that were listed last.
+    /// The process that holds each lease, according to the latest listing.
     processes: HashMap<Owner, String>,
     /// The last value of [`LoadCell::activity`].
     activity: u64,
@@ -139,7 +139,7 @@ pub struct LeaseKeeper {
 }
 
 impl LeaseKeeper {
-    /// An actor that carries `holder`.
+    /// Creates the actor that drives `holder`.
     pub fn new(holder: LeaseHolder, setup: Setup, recipients: Recipients) -> Self {
         Self {
             driver: Driver::new(holder),
@@ -155,7 +155,7 @@ impl LeaseKeeper {
         Owner { node: self.setup.identity.node.clone(), generation }
     }
 
-    /// Gives the machine what comes of `answer`.
+    /// Awaits `answer`, converts it with `input`, and passes the result to the state machine.
     fn when<F>(ctx: &FairContext<Self>, answer: F, input: impl FnOnce(F::Output) -> Input + 'static)
     where
         F: Future + 'static,
@@ -300,7 +300,7 @@ impl Carrier for LeaseKeeper {
                 let (node, gossip) = (identity.node.clone(), Some(identity.gossip()));
                 let (over, slots) = (Some(over), identity.slots);
                 let handlers = identity.handlers.clone();
-                // It is this process that lost its last lease.
+                // The previous lease belonged to this process, which is still running.
                 let (ended, process) = (false, identity.process.clone());
                 let register = Register {
                     node,
@@ -339,7 +339,8 @@ impl Carrier for LeaseKeeper {
             }
             Effect::ListLeases => Self::when(ctx, store.leases.call(Leases), Input::Leases),
             Effect::Reap { owner, renewals } => {
-                // Nobody ends a lease for a crash that may be a stopped process.
+                // Report a crash only if the process is known to have exited. It may just be
+                // suspended.
                 let process = self.processes.get(&owner);
                 let ended = process.and_then(|name| has_ended(name)).unwrap_or(false);
                 let reap = store.reap.call(Reap { owner: owner.clone(), renewals, ended });

@@ -2,8 +2,8 @@
 //!
 //! They are defined here so that no two actors import each other.
 //!
-//! The capacity of the deque (the node's local run queue) is counted in permits, one per job. An
-//! actor that looks for work acquires permits, and releases those that it did not use.
+//! The capacity of the deque (the node's local run queue) is counted in units of space, one per
+//! job. An actor that looks for work reserves space, and releases any that it did not use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,23 +33,23 @@ use crate::jobs::runner::Attempt;
 use crate::runtime::metrics::MetricsSnapshot;
 use crate::runtime::subscribers::{Delivery, Subscribe};
 
-/// Jobs that this node holds now, for `DequeOwner`.
+/// Passes newly claimed jobs to `DequeOwner`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct PushSorted {
     /// The jobs, claimed by this node.
     pub jobs: Vec<ClaimedJob>,
-    /// How they came here.
+    /// How this node obtained the jobs.
     pub source: Source,
 }
 
-/// Gives this number of capacity permits back to `DequeOwner`, unused.
+/// Returns this many unused units of deque space to `DequeOwner`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReleasePermits(pub usize);
 
-/// Asks `DequeOwner` for capacity permits, where work is known to be; answered with their number, 0
-/// when there are none.
+/// Reserves deque space from `DequeOwner` for a steal from a peer that is known to have work. The
+/// reply is the number of units reserved, which may be 0.
 #[derive(Message)]
 #[rtype(result = "usize")]
 pub struct AcquirePermits;
@@ -59,7 +59,7 @@ pub struct AcquirePermits;
 #[rtype(result = "()")]
 pub struct LowWater(pub usize);
 
-/// The executor's reports of one turn, for `DequeOwner`.
+/// The executor's reports from one time slice, for `DequeOwner`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reports(pub Vec<Report>);
@@ -83,25 +83,25 @@ pub struct ReadQuarantined;
 #[derive(Message)]
 #[rtype(result = "Offer")]
 pub struct Surrender {
-    /// The thief, in the generation that it greeted with.
+    /// The thief, with the generation from its handshake.
     pub thief: Owner,
-    /// The thief's number for the request.
+    /// The thief's sequence number for the request.
     pub seq: u32,
-    /// Most jobs to offer; 0 refuses the request without an error.
+    /// The maximum number of jobs to offer. 0 refuses the request without an error.
     pub max: usize,
     /// The thief's load.
     pub load: Load,
 }
 
-/// Which jobs of an offer a thief got, for `DequeOwner`.
+/// Reports to `DequeOwner` which jobs of an offer the thief took.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Settle {
-    /// The thief, in the generation that it greeted with.
+    /// The thief, with the generation from its handshake.
     pub thief: Owner,
     /// The offer's number.
     pub offer: u64,
-    /// The jobs that are the thief's now.
+    /// The jobs that the thief now owns.
     pub taken: Vec<JobId>,
 }
 
@@ -121,35 +121,36 @@ pub struct RequestFailed;
 #[rtype(result = "Audit")]
 pub struct AuditClaims(pub Audit);
 
-/// `DequeOwner` accepts and hands out nothing more; the answer is what is left, to be released.
+/// Makes `DequeOwner` stop accepting and dispatching jobs. The reply lists the remaining claims,
+/// which the caller must release.
 #[derive(Message)]
 #[rtype(result = "Vec<Claim>")]
 pub struct CloseDeque;
 
-/// The store has nothing for these capacity permits: `Stealer` is to find work elsewhere.
+/// Asks `Stealer` to fill deque space for which the store had no jobs.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct FindWork {
-    /// Capacity permits that go with this, at least 1.
+    /// The units of deque space reserved for the stealer. At least 1.
     pub permits: usize,
 }
 
-/// `Stealer` sends no more requests; what is in flight is followed to its end.
+/// Makes `Stealer` stop sending requests. Steals in flight still complete.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CloseStealer;
 
-/// `Stealer` asks nobody for jobs from now on, or does so again.
+/// Pauses (`true`) or resumes (`false`) `Stealer`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct PauseStealer(pub bool);
 
-/// The lease is lost: what `Stealer` has in flight is not to be had.
+/// Makes `Stealer` abandon its steals in flight, because the lease is lost.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ForgetSteals;
 
-/// The dispatcher's instructions of one turn, such as jobs to run, for `TenantExecutor`.
+/// A batch of the dispatcher's instructions, such as jobs to run, for `TenantExecutor`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Run(pub Vec<Input>);
@@ -158,35 +159,37 @@ pub struct Run(pub Vec<Input>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Finished {
-    /// The jobs.
+    /// Identifies the completed jobs.
     pub receipt: Receipt,
     /// Whether each completion was recorded.
     pub answer: StoreResult<Vec<bool>>,
 }
 
-/// Begins handlers, for `TenantShard`.
+/// Asks `TenantShard` to start handlers.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Begin(pub Vec<NewHandler>);
 
-/// A handler to begin.
+/// A handler to start.
 pub struct NewHandler {
-    /// Names the job between executor and shard.
+    /// Identifies the job in messages between the executor and the shard.
     pub serial: Serial,
-    /// What the handler is told.
+    /// The attempt that is passed to the handler.
     pub attempt: Attempt,
-    /// The generation that holds the claim: it is polled under no other.
+    /// The generation that holds the claim. The handler is polled only under this generation's
+    /// lease.
     pub generation: Generation,
-    /// Set by who takes it first: the shard, to begin it, or the executor, to recall it.
+    /// Decides the race between the shard, which sets this to start the handler, and the executor,
+    /// which sets it to recall the handler.
     pub is_taken: Arc<AtomicBool>,
-    /// By which the executor drops the handler.
+    /// Lets the executor abort the handler.
     pub registration: AbortRegistration,
     /// Dropped with the handler.
     pub alive: mpsc::Sender<()>,
 }
 
-/// A flow gives up its slot while it waits in memory, or needs one again. The answer is whether that has
-/// happened.
+/// Releases a flow's slot while the flow waits in memory, or reacquires it. The reply is `true` on
+/// success.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct ChangeSlot {
@@ -194,7 +197,7 @@ pub struct ChangeSlot {
     pub(super) is_wanted: bool,
 }
 
-/// The slots of `TenantExecutor`. Its handlers find this among their shared values.
+/// A handle to the slots of `TenantExecutor`. Handlers get it from their extensions.
 pub struct Slots(pub(super) WeakRecipient<ChangeSlot>);
 
 impl Slots {
@@ -203,7 +206,7 @@ impl Slots {
         self.change(ChangeSlot { claim, is_wanted: false }).await
     }
 
-    /// Waits until that flow has a slot again. Returns `false` if the node no longer runs it.
+    /// Waits until the flow has a slot again. Returns `false` if the node no longer runs the flow.
     pub async fn acquire(&self, claim: Claim) -> bool {
         self.change(ChangeSlot { claim, is_wanted: true }).await
     }
@@ -214,18 +217,18 @@ impl Slots {
     }
 }
 
-/// What `TenantExecutor` waits for: answers of the store and of shards, in their order.
+/// Replies from the store and the shards, in order, for `TenantExecutor`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Answered(pub Vec<Input>);
 
-/// `TenantExecutor` drops every handler: the claims that they run by hold no longer. Answered when the last
-/// is dropped.
+/// Makes `TenantExecutor` drop every handler, because their claims are no longer valid. The reply
+/// is sent when the last handler has been dropped.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CancelAll;
 
-/// Somebody has cancelled the jobs of these claims, for `TenantExecutor`.
+/// Notifies `TenantExecutor` that the jobs of these claims were cancelled.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CancelClaims(pub Vec<Claim>);
@@ -235,13 +238,13 @@ pub struct CancelClaims(pub Vec<Claim>);
 #[rtype(result = "()")]
 pub struct DisownClaims(pub Vec<Claim>);
 
-/// Asks `ResultCollector` to cancel the jobs with these ids, wherever they are. Answered with those that have
-/// ended by it, or whose handlers are told to end.
+/// Asks `ResultCollector` to cancel these jobs, on whichever node they are. The reply lists the
+/// jobs that were cancelled or whose handlers are being asked to stop.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "StoreResult<Vec<JobId>>")]
 pub struct CancelJobs(pub Vec<JobId>);
 
-/// Answered by `TenantExecutor` when it has no job any more, in whatever stage.
+/// Waits until `TenantExecutor` holds no job in any phase.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AwaitIdle;
@@ -418,12 +421,13 @@ pub enum JobEvent {
     },
 }
 
-/// Events of one turn, in their order, for `ResultCollector`.
+/// The events from one time slice, in order, for `ResultCollector`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct JobEvents(pub Vec<JobEvent>);
 
-/// The events of actors' messages, for `ResultCollector`. Each says whether a caller may await it there.
+/// Events about durable actors' messages, for `ResultCollector`. The flag is set if a caller may be
+/// awaiting the message through the collector.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct MessageEvents(pub Vec<(JobEvent, bool)>);
@@ -433,7 +437,8 @@ pub struct MessageEvents(pub Vec<(JobEvent, bool)>);
 #[rtype(result = "()")]
 pub struct NudgeNodes(pub Vec<(NodeId, Nudge)>);
 
-/// Asks `DequeOwner` to reject messages to the actors of exactly these tenants, which wait so long.
+/// Replaces the set of tenants whose actor messages `DequeOwner` rejects. Each value is the
+/// tenant's current queueing delay.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ShedMessages(pub BTreeMap<Tenant, Duration>);
@@ -448,7 +453,7 @@ pub struct ReadUnserved;
 #[rtype(result = "Vec<(Tenant, usize)>")]
 pub struct ReadDepths;
 
-/// What `DequeOwner` has learnt in one dispatch, for `ActorHost`.
+/// The events from one dispatch of `DequeOwner`, for `ActorHost`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct News(pub Vec<Tidings>);

@@ -1,4 +1,4 @@
-//! Records metrics, trace spans and log lines at each step of a job.
+//! Records metrics, trace spans and log lines throughout a job's lifecycle.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces::{self, OpenSpan};
 
-/// Begins a span for each job, which is the parent of all that follows of it.
+/// Opens an `enqueue` span for each job. It becomes the parent of the job's later spans.
 pub(crate) fn enqueuing(node: &NodeId, requests: &mut [UntypedEnqueue]) -> Vec<OpenSpan> {
     let begin = |job: &mut UntypedEnqueue| {
         let span = traces::begin(
@@ -41,7 +41,7 @@ pub(super) fn inserted(metrics: &Metrics, plans: &[Plan], outcomes: &[Inserted])
     }
 }
 
-/// Adds what the dispatcher has counted since `before`.
+/// Adds the growth of the dispatcher's counters since `before` to the metrics.
 pub(super) fn dispatched(metrics: &Metrics, before: DequeCounters, now: DequeCounters) {
     for (counter, new) in [
         (&metrics.local_pops, now.local_pops - before.local_pops),
@@ -78,7 +78,7 @@ pub(super) fn stolen(
     activity.steals.observe(took);
 }
 
-/// Counts the start of a job that has run in another job's turn.
+/// Counts the start of a job that ran in a serial chunk led by another job.
 pub(super) fn followed(metrics: &Metrics, spec: &JobSpec) {
     metrics.jobs_started.increment();
     let (queue, waited) = (
@@ -98,8 +98,8 @@ pub(crate) fn started(metrics: &Metrics, spec: &JobSpec, node: &NodeId, waited: 
     }
 }
 
-/// Counts an attempt. `recorded` is `None` if the job will run again, and so is `error` if the job
-/// was snoozed.
+/// Counts a finished attempt. `recorded` is `None` if the job will run again. `error` is also
+/// `None` if the job was snoozed.
 pub(crate) fn ended(
     metrics: &Metrics,
     job: &JobSpec,
@@ -114,7 +114,8 @@ pub(crate) fn ended(
         Some(_) => metrics.jobs_failed.increment(),
         None => metrics.jobs_retried.add(usize::from(error.is_some())),
     }
-    // A halt, an abort or undecodable data uses no attempt, but is a failure to an operator.
+    // A halt, an abort or undecodable data does not consume an attempt, but operators should still
+    // see it as a failure.
     let has_failed = has_failed || error.is_some_and(|it| !it.starts_with(HANDED_OVER));
     let queue = job.terms.queue.as_ref();
     if has_failed || matches!(recorded, Some(Recorded::Succeeded(_))) {
@@ -139,7 +140,7 @@ pub(crate) fn ended(
     runs.failed += u64::from(has_failed);
 }
 
-/// Logs attempts that failed: a line a second at most for those that are the last of their job, and one for the others.
+/// Logs failed attempts. Permanent and retried failures are each limited to one line per second.
 #[derive(Default)]
 pub(crate) struct Failures {
     dead: Throttle,
@@ -207,7 +208,7 @@ pub(super) fn quarantine(metrics: &Metrics, change: QuarantineChange) -> JobEven
     }
 }
 
-/// A change of who runs a handler, as it is counted, logged and told.
+/// Counts and logs that a handler has become unserved or served, and returns the event.
 pub(super) fn service(metrics: &Metrics, change: ServiceChange) -> JobEvent {
     let unserved = &metrics.handlers_unserved;
     match change {

@@ -56,7 +56,7 @@ use crate::runtime::metrics::{Metrics, MetricsSnapshot};
 use crate::runtime::subscribers::{Publisher, Subscribers};
 use crate::store::messages::{AskStore, Call};
 
-/// The answer of the store.
+/// The store's reply to a `Lookup`.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct LookedUp {
@@ -64,12 +64,12 @@ struct LookedUp {
     answer: StoreResult<Vec<JobRow>>,
 }
 
-/// The answer of the store.
+/// The store's reply to a `Cancel`.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct StoreCancelled(Cancelled);
 
-/// What the collector sends to.
+/// The recipients of the collector's messages.
 pub struct Recipients {
     /// The store.
     pub lookup: Recipient<Call<Lookup>>,
@@ -77,14 +77,14 @@ pub struct Recipients {
     pub cancel: Recipient<Call<Cancel>>,
     /// `LeaseKeeper`.
     pub cancelled: Recipient<JobCancelled>,
-    /// The nodes that accepted what ends here.
+    /// Notifies the nodes that accepted the jobs that finish here.
     pub hints: Hints,
 }
 
 /// Answers one caller of [`Await`].
 type Waiter = oneshot::Sender<Result<Recorded, OutcomeError>>;
 
-/// The actor.
+/// The actor that delivers outcomes and job events.
 pub struct ResultCollector {
     driver: Driver<Outcomes>,
     me: Option<NodeId>,
@@ -100,7 +100,7 @@ pub struct ResultCollector {
 }
 
 impl ResultCollector {
-    /// A collector that nobody waits at yet. `metrics` are the counters of the node.
+    /// Creates a collector with no waiting callers. `metrics` are the node's metrics.
     pub fn new(identity: &Identity, metrics: Arc<Metrics>, recipients: Recipients) -> Self {
         let outcomes = Outcomes::new(identity.node.clone(), Clock.now());
         let collector = Self::of(outcomes, metrics, Some(recipients));
@@ -121,7 +121,7 @@ impl ResultCollector {
         }
     }
 
-    /// A collector of passes alone: it knows of no job.
+    /// Creates a collector for a process that has passes but no jobs.
     pub fn without_jobs() -> Self {
         Self::of(Outcomes::without_jobs(), Arc::default(), None)
     }
@@ -141,7 +141,8 @@ impl ResultCollector {
         }
     }
 
-    /// Waits for the outcome of `job`. Where the future is dropped, the machine finds that in its time.
+    /// Waits for the outcome of `job`. If the future is dropped, a later check for abandoned
+    /// waiters removes its entry.
     fn outcome_of(
         &mut self,
         job: JobId,
@@ -189,7 +190,7 @@ impl Carrier for ResultCollector {
                 let me = ctx.address();
                 actix_rt::spawn(async move {
                     let answer = lookup.await;
-                    // A store that has stopped ends the node; nothing is left to answer then.
+                    // If the store has stopped, the node stops too, so no reply is needed.
                     if !matches!(answer, Err(StoreError::Stopped)) {
                         me.do_send(LookedUp { asked: jobs, answer });
                     }
@@ -230,7 +231,7 @@ impl Actor for ResultCollector {
     }
 }
 
-/// An answer that is waited for as long as its caller does so: whatever waits for it is dropped then.
+/// A response future that is dropped as soon as its caller stops waiting.
 pub struct WhileAwaited<T>(LocalBoxFuture<'static, T>);
 
 impl<M: Message> MessageResponse<ResultCollector, M> for WhileAwaited<M::Result> {
@@ -436,7 +437,7 @@ mod tests {
     use crate::runtime::fair::StartFair;
     use crate::runtime::identity::Lease;
 
-    /// Takes whatever it is sent, and never answers.
+    /// An actor that accepts every message and never replies.
     struct Silent;
 
     impl Actor for Silent {
@@ -451,7 +452,7 @@ mod tests {
         }
     }
 
-    /// Asks how many callers wait, once those are forgotten who do not.
+    /// Removes abandoned waiters, and returns the number that remain.
     #[derive(Message)]
     #[rtype(result = "usize")]
     struct Waiting;
@@ -465,7 +466,7 @@ mod tests {
         }
     }
 
-    /// A collector whose store says nothing.
+    /// Starts a collector whose store never replies.
     fn collector() -> Addr<ResultCollector> {
         let mesh = MeshIdentity::new("mesh", StoreId(1), 150);
         let (node, gossip) = (NodeId::new("node").unwrap(), ([127, 0, 0, 1], 1).into());

@@ -20,12 +20,12 @@ use crate::runtime::clock::unix_ms;
 pub struct Extensions(Arc<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
 
 impl Extensions {
-    /// The given values.
+    /// Creates the extensions from `values`.
     pub fn new(values: HashMap<TypeId, Arc<dyn Any + Send + Sync>>) -> Self {
         Self(Arc::new(values))
     }
 
-    /// The same, and one more.
+    /// Returns a copy that also contains `value`.
     #[must_use]
     pub fn with<T: Send + Sync + 'static>(&self, value: T) -> Self {
         let mut values = HashMap::clone(&self.0);
@@ -33,7 +33,7 @@ impl Extensions {
         Self::new(values)
     }
 
-    /// Whether there is a value of this type.
+    /// Returns `true` if there is a value of this type.
     pub fn has(&self, of: TypeId) -> bool {
         self.0.contains_key(&of)
     }
@@ -43,7 +43,7 @@ impl Extensions {
         self.get::<TestClock>().map_or_else(unix_ms, |clock| clock.0.load(Ordering::SeqCst))
     }
 
-    /// The value of type `T`.
+    /// Returns the value of type `T`, if there is one.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.clone().downcast().ok()
     }
@@ -52,26 +52,27 @@ impl Extensions {
 /// The simulated wall clock of a test, in milliseconds since the Unix epoch.
 pub struct TestClock(pub Arc<AtomicU64>);
 
-/// What a handler is told of its attempt.
+/// The context that a handler receives for one attempt.
 #[derive(Clone)]
 pub struct Attempt {
-    /// The job and the claim it runs by.
+    /// The job and its claim.
     pub job: Arc<ClaimedJob>,
-    /// The node that runs it.
+    /// The node that runs the job.
     pub node: NodeId,
-    /// Whether this node stole it from another.
+    /// Whether this node stole the job from another node.
     pub stolen: bool,
     /// How long the job was in the deque.
     pub in_deque: Duration,
-    /// How long it was due in all, by [`ClaimedJob::wait`].
+    /// The total time for which the job was due before it started. See [`ClaimedJob::wait`].
     pub waited: Duration,
-    /// What handlers share.
+    /// The values that handlers share.
     pub extensions: Extensions,
-    /// Turns true when somebody cancels the job.
+    /// Becomes `true` when the job is cancelled.
     pub cancelled: watch::Receiver<bool>,
     /// The job's steps.
     pub steps: Arc<Steps>,
-    /// Its place in a chunk or a turn. Such an attempt cannot be suspended, and has no steps.
+    /// The job's position in a chunk or a turn, if it runs in one. Such an attempt cannot be
+    /// suspended, and has no steps.
     pub seat: Option<Seat>,
 }
 
@@ -79,19 +80,20 @@ pub struct Attempt {
 pub trait Runner: Send + Sync {
     /// Runs one attempt. Dropping the future cancels it.
     fn run(&self, attempt: Attempt) -> LocalBoxFuture<'static, AttemptEnd>;
-    /// How long an attempt of `job` may take; it is dropped then. `None` also where the runner sees to it.
+    /// Returns the time after which an attempt of `job` is dropped. Returns `None` if there is no
+    /// timeout, or if the runner enforces it.
     fn timeout(&self, job: &JobSpec) -> Option<Duration>;
-    /// How failed attempts are repeated.
+    /// Returns the policy for retrying failed attempts.
     fn retry_policy(&self) -> RetryPolicy;
-    /// The pause after attempt number `attempt` failed, in place of that of the policy.
+    /// Returns the backoff after attempt number `attempt` failed, if it overrides the policy's.
     fn backoff(&self, _attempt: u32) -> Option<Duration> {
         None
     }
-    /// The version that new runs of a flow get.
+    /// Returns the version that new runs of a flow get.
     fn version(&self) -> u32 {
         0
     }
-    /// When the node closes the chunks of a batch handler.
+    /// Returns the rule for closing chunks, if this is a batch handler.
     fn chunk_rule(&self) -> Option<ChunkRule> {
         None
     }

@@ -32,10 +32,10 @@ use crate::transport::channel::Endpoint;
 use crate::transport::links::LinkError;
 use crate::transport::listener::{Admitted, listen};
 
-/// A thief that says nothing for so long is disconnected.
+/// A thief that sends nothing for this long is disconnected.
 const SESSION_IDLE: Duration = Duration::from_secs(60);
 
-/// What the listener sends to.
+/// The recipients of the listener's messages.
 pub struct Recipients {
     /// `DequeOwner`.
     pub surrender: Recipient<Surrender>,
@@ -45,18 +45,19 @@ pub struct Recipients {
     pub attach: Recipient<Attach>,
 }
 
-/// The actor.
+/// The actor that serves steal requests.
 pub struct StealListener {
-    /// Until it has started.
+    /// Taken when the actor starts.
     port: Option<(TcpListener, Endpoint, Victim)>,
 }
 
 impl StealListener {
-    /// Takes the listener over; called on the arbiter that serves it. Unless it `serves`, no thief
-    /// gets anything.
+    /// Creates the actor from a bound listener. Must be called on the arbiter that will run it. If
+    /// `serves` is `false`, every thief gets an empty offer.
     ///
     /// # Panics
-    /// When the listener cannot be registered with the runtime: the node cannot live then.
+    /// Panics if the listener cannot be registered with the runtime, since the node cannot run
+    /// without it.
     pub fn new(
         endpoint: Endpoint,
         table: Arc<ArcSwap<MemberTable>>,
@@ -83,7 +84,7 @@ impl Actor for StealListener {
     }
 }
 
-/// What the sessions of all thieves share.
+/// The state shared by the sessions of all thieves.
 struct Victim {
     table: Arc<ArcSwap<MemberTable>>,
     limit: RefCell<RateLimit>,
@@ -163,7 +164,7 @@ pub(crate) mod tests {
     use crate::runtime::fair::StartFair;
     use crate::transport::channel::tests::endpoint;
 
-    /// Offers the number of jobs that it may surrender, as the number of an offer.
+    /// A fake deque owner that echoes each request's `max` as the offer's number.
     pub(crate) struct Deque;
 
     impl Actor for Deque {
@@ -233,7 +234,7 @@ pub(crate) mod tests {
         addr
     }
 
-    /// The answers to two requests for four jobs.
+    /// Sends two requests for four jobs each, and returns the offers.
     async fn ask_twice(addr: SocketAddr, thief: &str, generation: u64) -> [Offer; 2] {
         let stream = Box::new(TcpStream::connect(addr).await.unwrap());
         let (mut channel, _) =

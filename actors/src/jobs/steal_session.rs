@@ -14,10 +14,10 @@ use crate::runtime::load_cell::LoadCell;
 use crate::transport::channel::{Channel, Endpoint};
 use crate::transport::links::{Connector, LinkError};
 
-/// A connection that nobody uses is closed after this time.
+/// An idle connection is closed after this time.
 const CONNECTION_IDLE: Duration = Duration::from_secs(30);
 
-/// The answer to a request, or why there is none, for `Stealer`.
+/// The result of a steal request, for `Stealer`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct OfferArrived {
@@ -25,15 +25,15 @@ pub(super) struct OfferArrived {
     pub(super) victim: NodeId,
     /// The request's number.
     pub(super) seq: u32,
-    /// What the victim said.
+    /// The victim's offer, or the reason that none arrived.
     pub(super) answer: Result<Offer, AskError>,
 }
 
-/// What a connection is to send.
+/// A frame for a session to send.
 pub(super) enum Command {
-    /// A request; [`OfferArrived`] is the answer.
+    /// Requests jobs. The reply is an [`OfferArrived`].
     Ask { seq: u32, max: u32 },
-    /// What this node got of an offer; not answered.
+    /// Reports which jobs of an offer this node took. There is no reply.
     Settle { offer: u64, taken: Vec<JobId> },
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Sends what comes through `queue` until that is closed, or quiet for [`CONNECTION_IDLE`].
+    /// Sends the commands from `queue` until it is closed or has been idle for [`CONNECTION_IDLE`].
     pub(super) async fn run(self, mut queue: mpsc::Receiver<Command>) {
         let mut channel: Option<Channel> = None;
         while let Ok(Some(command)) = actix_rt::time::timeout(CONNECTION_IDLE, queue.recv()).await {
@@ -97,7 +97,7 @@ impl Session {
         channel.send(&StealFrame::Request { seq, max, load }).await?;
         loop {
             match channel.expect().await? {
-                // The answer to an earlier request, which was given up.
+                // Skip a late reply to an abandoned request.
                 StealFrame::Offer(offer) if offer.seq != seq => {}
                 StealFrame::Offer(offer) => return Ok(offer),
                 _ => {

@@ -49,10 +49,10 @@ use crate::store::messages::{AskStore, Call};
 use crate::transport::channel::Endpoint;
 use crate::transport::links::Connector;
 
-/// Requests and settlements that may wait for one connection.
+/// The maximum number of requests and settlements queued for one connection.
 const CONNECTION_QUEUE: usize = 64;
 
-/// Answers to what it asked the store and the deque for.
+/// A reply from the store or the deque owner.
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Answered {
@@ -61,7 +61,7 @@ enum Answered {
     Acquired { permits: usize },
 }
 
-/// What the stealer sends to.
+/// The recipients of the stealer's messages.
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
@@ -81,51 +81,54 @@ pub struct Recipients {
     pub links: Recipient<LinkObserved>,
 }
 
-/// The store, by what is asked of it here.
+/// The store's recipients, one for each request that the stealer sends.
 pub struct StoreRecipients {
-    /// Offered jobs.
+    /// Transfers offered jobs to this node.
     pub transfer: Recipient<Call<Transfer>>,
-    /// What the store says is claimed here.
+    /// Lists this node's claims.
     pub claims_of: Recipient<Call<ClaimsOf>>,
 }
 
-/// What the stealer is built with.
+/// The dependencies of a stealer.
 pub struct Setup {
-    /// Who this node is, its keys and its counters.
+    /// This node's identity, keys and metrics.
     pub endpoint: Endpoint,
-    /// Its load.
+    /// This node's load.
     pub load: Arc<LoadCell>,
-    /// How connections are opened.
+    /// Opens connections to victims.
     pub connector: Arc<dyn Connector>,
 }
 
-/// The actor.
+/// The actor that steals jobs from busier nodes.
 pub struct Stealer {
     driver: Driver<Thief>,
     setup: Setup,
     connections: HashMap<NodeId, Connection>,
-    /// The steal from each victim, from its request to its settlement; at most one a connection.
+    /// The start time and span of the steal in progress with each victim, from request to
+    /// settlement.
     spans: HashMap<NodeId, (Instant, Span)>,
     counted: StealCounters,
     recipients: Recipients,
 }
 
 struct Connection {
-    /// That of this node, by which it has greeted: the victim serves no other than the present one.
+    /// This node's generation at the time of the handshake. A victim serves only the current
+    /// generation.
     generation: Generation,
     member: Member,
     commands: mpsc::Sender<Command>,
 }
 
 impl Stealer {
-    /// An actor that carries `thief`.
+    /// Creates the actor that drives `thief`.
     pub fn new(thief: Thief, setup: Setup, recipients: Recipients) -> Self {
         let (driver, counted) = (Driver::new(thief), StealCounters::default());
         let (connections, spans) = (HashMap::new(), HashMap::new());
         Self { driver, setup, connections, spans, counted, recipients }
     }
 
-    /// The connection to `victim`; a new one when there is none, or it is of another generation of either side.
+    /// Returns the connection to `victim`. Opens a new one if there is none, or if either node's
+    /// generation has changed.
     fn connection(&mut self, victim: &Member, ctx: &FairContext<Self>) -> &mpsc::Sender<Command> {
         let generation = self.setup.endpoint.identity.generation();
         let stale = self.connections.get(&victim.id).is_none_or(|connection| {
@@ -195,7 +198,7 @@ impl Carrier for Stealer {
                 if let Some((_, span)) = self.spans.remove(&victim) {
                     span.record("taken", taken.len());
                 }
-                // A settlement that is lost costs the victim a retake.
+                // If the settlement is lost, the victim recovers its jobs with a `Retake`.
                 if let Some(connection) = self.connections.get(&victim) {
                     let _ = connection.commands.try_send(Command::Settle { offer, taken });
                 }
@@ -236,7 +239,7 @@ impl Carrier for Stealer {
     }
 }
 
-/// What a store's failure says of what was asked of it: only a lost answer leaves it open.
+/// Classifies a store error. The request's outcome is unknown only if the reply was lost.
 fn transfer_error(error: &StoreError) -> TransferError {
     match error {
         StoreError::Stopped => TransferError::Unknown,
@@ -396,7 +399,8 @@ mod tests {
         }
     }
 
-    /// Always has a permit, and tells the test of each that comes back.
+    /// A fake deque owner that always grants one unit of space, and reports each release to the
+    /// test.
     struct Deque(mpsc::UnboundedSender<usize>);
 
     impl Actor for Deque {
@@ -469,7 +473,7 @@ mod tests {
         }
     }
 
-    /// A thief in its first generation, which knows of a victim.
+    /// Starts a stealer in generation 1 that knows one victim.
     fn thief(connector: Streams, deque: Deque) -> (Arc<Identity>, Addr<Stealer>) {
         let endpoint = endpoint("thief", 1);
         let (identity, load) = (endpoint.identity.clone(), Arc::<LoadCell>::default());
@@ -494,7 +498,8 @@ mod tests {
         (identity, stealer)
     }
 
-    /// Reads a greeting and a request, and offers nothing; returns the thief's generation.
+    /// Accepts a handshake and answers one request with an empty offer. Returns the thief's
+    /// generation and the channel.
     async fn refuse(stream: DuplexStream) -> (Generation, Channel) {
         let victim = endpoint("victim", 1);
         let (mut channel, thief) =
@@ -526,7 +531,7 @@ mod tests {
         stealer.do_send(FindWork { permits: 1 });
         assert_eq!(refuse(streams.recv().await.unwrap()).await.0, Generation(1));
         assert_eq!(released.recv().await, Some(1));
-        // It asks again before it has another lease.
+        // The thief sends another request before it has a new lease.
         stealer.do_send(ForgetSteals);
         let (generation, mut channel) = refuse(streams.recv().await.unwrap()).await;
         assert_eq!(generation, Generation(1));

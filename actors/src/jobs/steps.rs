@@ -20,7 +20,7 @@ use crate::store::notices::Arrivals;
 /// A write of a step. It can be awaited after the handler has dropped the step.
 pub type Write = Shared<BoxFuture<'static, StoreResult<Saved>>>;
 
-/// Checks whether the values that would answer a wait decode.
+/// Checks that the values that would complete a wait can be decoded.
 pub type DecodeCheck = fn(&[&RawValue]) -> Result<(), String>;
 
 /// The steps of an attempt. A job without steps never has a [`FlowState`].
@@ -29,7 +29,8 @@ pub struct Steps {
     flow: OnceLock<Box<Mutex<FlowState>>>,
     /// The name of the handler's job type, which may differ from the job's, and the attempt's timeout.
     pub handler: OnceLock<(&'static str, Option<Duration>)>,
-    /// How JSON changes the handler's result, if it does.
+    /// Set if the handler's result does not survive a round trip through JSON. Describes the
+    /// difference.
     pub lossy_result: OnceLock<serde_json::Error>,
     /// The output, if this attempt or an earlier one has emitted any.
     pub output: OnceLock<Arc<AttemptOutput>>,
@@ -37,9 +38,9 @@ pub struct Steps {
     pub has_announced: OnceLock<()>,
 }
 
-/// A journal, and what is needed to drive it.
+/// A flow's journal, and the runtime state that drives it.
 pub struct FlowState {
-    /// The rules.
+    /// The flow's state machine.
     pub journal: Journal,
     /// The wakers of the parked steps.
     pub parked: HashMap<Arc<str>, Waker>,
@@ -49,17 +50,18 @@ pub struct FlowState {
     pub writes: Vec<Write>,
     /// The write of the latest batch of notes.
     pub notes: Option<Write>,
-    /// The store's hints for the job, from its first wait or child on.
+    /// The subscription to the store's hints for this job. Set at the flow's first wait or child.
     pub hints: Option<Arrivals>,
-    /// Which waits need no poll.
+    /// Tracks which waits need no poll of the store.
     pub polls: Polls,
     /// The source and the check of each wait whose signal did not decode.
     pub rejected: Vec<(Source, DecodeCheck)>,
     /// The origin of the error that the handler has returned.
     pub origin: Origin,
-    /// The end of an attempt that was suspended or stopped, whatever its handler still returns.
+    /// The result of an attempt that was suspended or stopped. It overrides the handler's return
+    /// value.
     pub verdict: Option<AttemptEnd>,
-    /// The end that replaces a timeout.
+    /// The result to report instead of a timeout.
     pub on_timeout: Option<AttemptEnd>,
     began: actix_rt::time::Instant,
 }

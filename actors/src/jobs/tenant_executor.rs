@@ -49,7 +49,7 @@ use crate::runtime::load_cell::LoadCell;
 use crate::runtime::metrics::Metrics;
 use crate::store::messages::{AskStore, Call};
 
-/// The recipients of what the executor sends.
+/// The recipients of the executor's messages.
 pub struct Recipients {
     /// The store.
     pub store: StoreRecipients,
@@ -57,50 +57,50 @@ pub struct Recipients {
     pub reports: Recipient<Reports>,
     /// `ResultCollector`.
     pub events: Recipient<JobEvents>,
-    /// Each `TenantShard`, in their order, at least one; and what it polls.
+    /// Each `TenantShard` by index, with the record of its current poll. Must not be empty.
     pub shards: Vec<(Recipient<Begin>, Arc<Polling>)>,
 }
 
-/// The store, by what is asked of it here.
+/// The store's recipients, one for each request that the executor sends.
 pub struct StoreRecipients {
-    /// Attempts that begin.
+    /// Records the starts of attempts.
     pub start: Recipient<Call<Start>>,
-    /// Attempts that ended.
+    /// Records the results of attempts.
     pub finish: Recipient<Call<Finish>>,
-    /// Claims that are given back.
+    /// Releases claims.
     pub release: Recipient<Call<Release>>,
-    /// Starts that are taken back.
+    /// Undoes recorded starts.
     pub unstart: Recipient<Call<Unstart>>,
 }
 
-/// What the executor is built with.
+/// The dependencies and settings of an executor.
 pub struct Setup {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<Identity>,
-    /// Its counters.
+    /// This node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Where it says how busy it is.
+    /// The cell in which the executor publishes its load.
     pub load: Arc<LoadCell>,
-    /// What it can run.
+    /// The registered handlers.
     pub handlers: Arc<Handlers>,
-    /// What handlers share.
+    /// The values that handlers share.
     pub extensions: Extensions,
-    /// Handlers that run at once. 0: none ever.
+    /// The maximum number of concurrent handlers. With 0, the node runs no jobs.
     pub slots: usize,
 }
 
-/// Takes a handler back that has not begun, or drops one that has.
+/// Controls a handler on a shard: recalls it before it starts, or aborts it afterwards.
 struct Handle {
     job: Arc<ClaimedJob>,
     is_taken: Arc<AtomicBool>,
     abort: AbortHandle,
     /// Tells the handler that its job is cancelled.
     cancel: watch::Sender<bool>,
-    /// Answers its [`ChangeSlot`].
+    /// Replies to the handler's pending [`ChangeSlot`].
     slot: Option<oneshot::Sender<bool>>,
 }
 
-/// The actor.
+/// The actor that starts attempts and records their results.
 pub struct TenantExecutor {
     driver: Driver<Executor>,
     setup: Setup,
@@ -122,7 +122,7 @@ pub struct TenantExecutor {
 }
 
 impl TenantExecutor {
-    /// An executor with all its slots free.
+    /// Creates an executor with all slots free.
     pub fn new(setup: Setup, recipients: Recipients) -> Self {
         let handlers = setup.handlers.iter();
         let policies = handlers.map(|(name, runner)| (name.clone(), runner.retry_policy()));
@@ -177,7 +177,7 @@ impl TenantExecutor {
         self.look_later(ctx);
     }
 
-    /// Looks in a while whether a handler blocks its shard.
+    /// Schedules the next check for handlers that block their shards.
     fn look_later(&mut self, ctx: &mut FairContext<Self>) {
         if self.is_looking || self.running.is_empty() {
             return;
@@ -199,7 +199,7 @@ impl TenantExecutor {
         });
     }
 
-    /// A handler that never returns is not told of by its shard.
+    /// Logs a blocking handler. Its shard cannot do so if the poll never returns.
     fn tell_of(&self, blocked: &Input) {
         let Input::Blocked { shard, serial } = blocked else { return };
         let Some(Handle { job, .. }) = self.running.get(serial) else { return };

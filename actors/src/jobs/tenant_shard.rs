@@ -33,19 +33,19 @@ use crate::runtime::metrics::Metrics;
 use crate::runtime::throttle::Throttle;
 use crate::runtime::traces;
 
-/// What a shard is built with.
+/// The dependencies and settings of a shard.
 pub struct Setup {
-    /// Its number, from 0.
+    /// The shard's index.
     pub shard: usize,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<Identity>,
-    /// Its counters.
+    /// This node's metrics.
     pub metrics: Arc<Metrics>,
-    /// What it polls.
+    /// The record of the shard's current poll.
     pub polling: Arc<Polling>,
-    /// What it can run.
+    /// The registered handlers.
     pub handlers: Arc<Handlers>,
-    /// Who is told of each attempt.
+    /// The hooks that are called around each attempt.
     pub hooks: Hooks,
     /// The weights of tenants.
     pub tenants: Arc<Tenants>,
@@ -53,7 +53,7 @@ pub struct Setup {
     pub cancel_grace: Duration,
 }
 
-/// The actor.
+/// The actor that polls job handlers on one thread.
 pub struct TenantShard {
     setup: Setup,
     executor: FairExecutor,
@@ -62,7 +62,8 @@ pub struct TenantShard {
 }
 
 impl TenantShard {
-    /// A shard without handlers, on the present arbiter, which tells `answered` of `TenantExecutor`.
+    /// Creates an idle shard on the current arbiter. It reports to `TenantExecutor` through
+    /// `answered`.
     pub fn new(setup: Setup, answered: Recipient<Answered>) -> Self {
         let executor = executor_for(setup.tenants.clone(), &setup.metrics);
         let answers = Answers { to: Rc::new(answered), untold: Rc::default() };
@@ -81,7 +82,7 @@ impl Handler<Begin> for TenantShard {
         let queued = |handler: &NewHandler| {
             (handler.attempt.job.spec.tenant.clone(), handler.attempt.in_deque)
         };
-        // Those that were recalled begin elsewhere.
+        // Skip recalled handlers, which start elsewhere.
         let begin = handlers.iter().filter(|handler| !handler.is_taken.load(Ordering::Acquire));
         self.setup.metrics.queued(begin.map(queued).collect());
         handlers.into_iter().for_each(|handler| self.begin(handler));
@@ -118,9 +119,10 @@ impl TenantShard {
         };
         let (answers, of_attempt) = (self.answers.clone(), span.clone());
         let run = async move {
-            // Not before its first poll: one before it may block the shard.
+            // The handler stays recallable until its first poll, because an earlier handler may
+            // block the shard.
             if is_taken.swap(true, Ordering::AcqRel) {
-                // It was recalled, and runs elsewhere.
+                // The handler was recalled, and runs elsewhere.
                 return;
             }
             let hooked = hooks.map(|(hooks, attempt)| Box::new(Hooked::begin(hooks, *attempt)));
@@ -155,7 +157,8 @@ impl TenantShard {
     }
 }
 
-/// What `TenantExecutor` is told: all of a turn at once, for each message may wake its thread.
+/// Batches the inputs for `TenantExecutor` from one time slice, because each message may wake the
+/// executor's thread.
 #[derive(Clone)]
 struct Answers {
     to: Rc<Recipient<Answered>>,
@@ -167,7 +170,7 @@ impl Answers {
         self.untold.borrow_mut().push(input);
         if self.untold.borrow().len() == 1 {
             let it = self.clone();
-            // It runs when the turn of the handlers is over.
+            // This task runs after the handlers' time slice.
             actix_rt::spawn(async move { it.to.do_send(Answered(it.untold.take())) });
         }
     }

@@ -10,10 +10,10 @@ use meshwork_actors::passes::worker::thread::WorkerThread;
 
 use super::scenario::Client;
 
-/// The arguments of a pass, and its result.
+/// The size of a pass's arguments and of its result.
 pub(crate) const ARG_BYTES: usize = 48;
 
-/// The closure.
+/// The name of the echo closure.
 pub(crate) const ECHO: &str = "echo";
 
 /// Registers the closure.
@@ -25,14 +25,14 @@ pub(crate) fn register(registry: &PassRegistry) {
     echo.expect("the name is free");
 }
 
-/// A worker in this process.
+/// Starts a worker in this process.
 pub(crate) fn start_worker(directory: &Path, registry: PassRegistry, spin: Spin) -> WorkerThread {
     let host = PassHost::open(directory, None).expect("the directory is open already");
     let options = WorkerOptions { name: "bench".to_owned(), spin };
     WorkerThread::spawn(&host, registry, &options).expect("there is a free row")
 }
 
-/// One who submits such passes.
+/// A client that submits echo passes and checks their results.
 pub(crate) struct Echoes {
     client: PassClient,
     pass: Pass<'static>,
@@ -58,7 +58,7 @@ impl Echoes {
 }
 
 impl Echoes {
-    /// Of the passes that were submitted, the share that came back as they should.
+    /// Returns the fraction of submitted passes that returned the correct result.
     #[allow(dead_code, reason = "the comparison asserts it")]
     pub(crate) fn returned(&self) -> f64 {
         self.right as f64 / self.submitted as f64

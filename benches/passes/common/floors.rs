@@ -12,7 +12,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::pinning::as_worker;
 use super::{IDLE, median};
 
-/// Round trips of a line between two readings of the clock; how many such batches warm up, and how many count.
+/// The number of cache line round trips in one timed batch.
 const LINE_BATCH: u32 = 1_000;
 const LINE_WARM_UP: usize = 20;
 const LINE_BATCHES: usize = 201;
@@ -25,20 +25,20 @@ const CLOCK_READINGS: u32 = 200_000;
 /// The floors of one round.
 #[derive(Clone, Copy)]
 pub(crate) struct Floors {
-    /// A cache line to another thread and one back.
+    /// The round-trip time of a cache line between two threads.
     pub(crate) line_rtt_ns: f64,
-    /// The same, one at a time, by a thread that has slept for 5 ms; with the two readings of the clock.
+    /// The time of a single such round trip after a 5 ms sleep, including two clock reads.
     pub(crate) line_rtt_idle_ns: f64,
-    /// The system call that wakes nobody.
+    /// The time of a futex wake with no waiter.
     pub(crate) wake_nobody_ns: f64,
-    /// From the call until the woken thread runs, which had slept for 5 ms.
+    /// The time from a futex wake until the woken thread runs, after it slept for 5 ms.
     pub(crate) wake_to_run_ns: f64,
-    /// The clock that a watchdog reads before a scan.
+    /// The time to read the coarse clock, which a watchdog does before each scan.
     pub(crate) clock_ns: f64,
 }
 
 impl Floors {
-    /// Measures all of them, between the processors of this round.
+    /// Measures all floors on this round's pair of CPUs.
     pub(crate) fn measure() -> Self {
         let (line_rtt_idle_ns, line_rtt_ns) = line_round_trips_ns();
         Self {
@@ -50,7 +50,7 @@ impl Floors {
         }
     }
 
-    /// The median of each.
+    /// Returns the median of each floor.
     pub(crate) fn medians(rounds: &[Self]) -> Self {
         let of = |each: fn(&Self) -> f64| median(rounds.iter().map(each));
         Self {
@@ -63,12 +63,13 @@ impl Floors {
     }
 }
 
-/// A word on a cache line of its own, and its neighbour's, which is fetched with it.
+/// A word padded to two cache lines, because the CPU prefetches the adjacent line.
 #[repr(align(128))]
 #[derive(Default)]
 struct Line(AtomicU64);
 
-/// After a sleep, and back to back. Neither side pauses between its looks: that alone takes as long as a near line.
+/// Returns the round-trip time after a sleep, and back to back. Neither side pauses while it spins,
+/// because a pause takes as long as a transfer between nearby cores.
 fn line_round_trips_ns() -> (f64, f64) {
     const END: u64 = u64::MAX;
     let (Line(there), Line(back)) = &<(Line, Line)>::default();
@@ -114,7 +115,7 @@ fn wake_nobody_ns() -> f64 {
     begin.elapsed().as_nanos() as f64 / f64::from(WAKES_OF_NOBODY)
 }
 
-/// A thread that sleeps on `word` and says when it ran.
+/// The state of a thread that sleeps on `word` and records when it woke.
 #[derive(Default)]
 struct Sleeper {
     word: AtomicU32,
@@ -137,7 +138,7 @@ fn wake_to_run_ns() -> f64 {
     let sleep = move || {
         let mut seen = 0;
         while !other.stop.load(Acquire) {
-            // Woken for no reason, or not asleep in time: looked at below.
+            // The check below handles spurious wake-ups and a word that has already changed.
             let _ = futex::wait(&other.word, Flags::empty(), seen, None);
             let word = other.word.load(Acquire);
             if word != seen {

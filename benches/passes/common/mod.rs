@@ -14,7 +14,7 @@ pub(crate) use crate::median::median;
 /// How long a client lets the worker idle before a round trip.
 pub(crate) const IDLE: Duration = Duration::from_millis(5);
 
-/// A directory in memory, gone when dropped.
+/// Creates a temporary directory in shared memory.
 pub(crate) fn shared_directory() -> tempfile::TempDir {
     tempfile::Builder::new()
         .prefix("meshwork-passes-")

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// The processors that this program was given; `taskset` chooses them.
+/// The CPUs that this program may use. Choose them with `taskset`.
 pub(crate) static ALLOWED: LazyLock<Vec<usize>> = LazyLock::new(|| {
     let set = sched_getaffinity(None).expect("a thread knows its processors");
     (0..CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect()
@@ -15,24 +15,24 @@ pub(crate) static ALLOWED: LazyLock<Vec<usize>> = LazyLock::new(|| {
 
 static IS_SWAPPED: AtomicBool = AtomicBool::new(false);
 
-/// Pins this thread as the client, for round number `round`: every two rounds the sides change places. Ends the program
-/// where it has one processor.
+/// Pins this thread to the client's CPU for `round`. Client and worker swap CPUs every two rounds.
+/// Exits if only one CPU is available.
 pub(crate) fn pin_client(round: usize) {
     IS_SWAPPED.store(is_swapped(round), Relaxed);
     pin(&pair()[..1]);
 }
 
-/// Whether the client has the second processor in that round.
+/// Returns `true` if the client uses the second CPU in `round`.
 pub(crate) fn is_swapped(round: usize) -> bool {
     round / 2 % 2 == 1
 }
 
-/// Threads and processes that `start` starts run on the worker's processor.
+/// Calls `start` on the worker's CPU, so that the threads and processes it spawns run there.
 pub(crate) fn as_worker<T>(start: impl FnOnce() -> T) -> T {
     on(&pair()[1..], start)
 }
 
-/// Runs `run` on these processors, which is inherited by what it starts.
+/// Calls `run` pinned to `cpus`. Any threads and processes that it spawns inherit the affinity.
 pub(crate) fn on<T>(cpus: &[usize], run: impl FnOnce() -> T) -> T {
     let before = sched_getaffinity(None).expect("a thread knows its processors");
     pin(cpus);
@@ -41,7 +41,7 @@ pub(crate) fn on<T>(cpus: &[usize], run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The client's processor, and the worker's.
+/// Returns the client's CPU and the worker's CPU.
 fn pair() -> [usize; 2] {
     let [first, second, ..] = ALLOWED[..] else {
         eprintln!(
@@ -60,7 +60,7 @@ fn pin(cpus: &[usize]) {
     sched_setaffinity(None, &set).expect("they are among those allowed");
 }
 
-/// The machine's processor, and the two that are used.
+/// Describes the CPU model and the two CPUs in use.
 pub(crate) fn description() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let field = |name: &str| {

@@ -6,19 +6,19 @@ use std::process::{Child, Command, Stdio};
 
 const READY: &str = "ready";
 
-/// The other process says that it is ready, and waits for the end of the one that started it.
+/// Reports readiness to the parent process, and blocks until the parent exits.
 pub(crate) fn ready_until_the_end() {
     println!("{READY}");
     std::io::stdout().flush().expect("the other end reads");
-    // Ends with the process that has the other end.
+    // Stdin closes when the parent exits.
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
 }
 
-/// The other process. Killed when dropped.
+/// A child process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
-    /// Starts it with these arguments, and waits until it says that it is ready.
+    /// Starts the child with `args`, and waits until it is ready.
     pub(crate) fn start(args: &[OsString]) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
         let mut child = Command::new(program)
@@ -38,7 +38,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have been killed before.
+        // The child may already have been killed.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

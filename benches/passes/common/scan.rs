@@ -15,14 +15,14 @@ use meshwork_protocol::passes::beats::Beats;
 
 use super::shared_directory;
 
-/// Scans of one measurement.
+/// The number of scans per measurement.
 const SCANS: u32 = 200_000;
 
-/// How often every row beats.
+/// The heartbeat interval.
 const BEAT_EVERY: Duration = Duration::from_millis(10);
 
-/// Nanoseconds of one scan of a number of rows, of which some are taken, with the reading of the coarse
-/// clock before it.
+/// Returns the nanoseconds to read the coarse clock and scan `rows` rows, of which `taken` are
+/// occupied.
 pub(crate) fn scan_ns(rows: usize, taken: usize) -> f64 {
     let directory = shared_directory();
     let host = PassHost::open(directory.path(), None).expect("a fresh directory");
@@ -42,7 +42,7 @@ pub(crate) fn scan_ns(rows: usize, taken: usize) -> f64 {
     ns
 }
 
-/// Nanoseconds of one of many scans.
+/// Returns the mean duration of `scan` in nanoseconds.
 pub(crate) fn time_scans(mut scan: impl FnMut()) -> f64 {
     (0..SCANS / 10).for_each(|_| scan());
     let begin = Instant::now();
@@ -50,7 +50,7 @@ pub(crate) fn time_scans(mut scan: impl FnMut()) -> f64 {
     begin.elapsed().as_nanos() as f64 / f64::from(SCANS)
 }
 
-/// A thread that makes rows beat until this is dropped.
+/// A thread that writes heartbeats until this value is dropped.
 pub(crate) struct Beating {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -74,7 +74,7 @@ impl Drop for Beating {
     fn drop(&mut self) {
         self.stop.store(true, Release);
         if let Some(thread) = self.thread.take() {
-            // It has nothing to panic on.
+            // The thread cannot panic.
             let _ = thread.join();
         }
     }

@@ -4,17 +4,17 @@ use std::time::Instant;
 
 use super::{IDLE, median};
 
-/// Passes in flight at most: what a client of ours has by default.
+/// The maximum number of passes in flight. This is the default of a meshwork client.
 pub(crate) const IN_FLIGHT: u64 = 512;
-/// Passes before the clock starts.
+/// The number of untimed warm-up passes.
 const WARM_UP: u64 = 50_000;
-/// Passes of one measurement of throughput.
+/// The number of passes per throughput measurement.
 const PASSES: u64 = 2_000_000;
-/// Passes of one measurement of submitting.
+/// The number of passes per measurement of submission cost.
 const SUBMITS: u64 = 500_000;
 /// Submissions between two readings of the clock.
 const BURST: u64 = 64;
-/// Round trips of one measurement.
+/// The number of round trips per measurement.
 const ROUND_TRIPS: usize = 100;
 
 /// One way to hand passes to a worker and to get their results.
@@ -22,14 +22,14 @@ pub(crate) trait Client {
     /// Submits a pass; false if there is no room.
     fn submit(&mut self) -> bool;
 
-    /// Takes the results that are there, and checks each. How many.
+    /// Collects and checks the available results, and returns their number.
     fn collect(&mut self) -> u64;
 
-    /// Results that were not what was submitted.
+    /// Returns the number of results that differed from the submitted arguments.
     fn wrong(&self) -> u64;
 }
 
-/// Passes a second with 512 in flight. Every one is accepted and comes back.
+/// Returns the passes per second with 512 in flight. Every pass is accepted and completed.
 pub(crate) fn throughput_per_s(client: &mut impl Client) -> f64 {
     pump(client, WARM_UP);
     let begin = Instant::now();
@@ -39,7 +39,7 @@ pub(crate) fn throughput_per_s(client: &mut impl Client) -> f64 {
     per_s
 }
 
-/// Submits and collects until `count` came back, with as many in flight as may be.
+/// Runs `passes` passes to completion, keeping as many in flight as allowed.
 pub(crate) fn pump(client: &mut impl Client, passes: u64) {
     let (mut submitted, mut collected) = (0, 0);
     while collected < passes {
@@ -50,15 +50,16 @@ pub(crate) fn pump(client: &mut impl Client, passes: u64) {
     }
 }
 
-/// What submitting costs, in nanoseconds for each accepted pass.
+/// The cost of submission, in nanoseconds per accepted pass.
 pub(crate) struct SubmitNs {
-    /// The submissions alone, in bursts of 64, each after room for it was made. Retries count.
+    /// The cost of submission alone, in bursts of 64 for which room was made beforehand. Includes
+    /// retries.
     pub(crate) burst: f64,
-    /// Submissions without a pause, with the collecting that makes room. Retries count.
+    /// The cost of continuous submission, including retries and collecting results to make room.
     pub(crate) sustained: f64,
 }
 
-/// Submits while the worker drains, in both ways.
+/// Measures burst and sustained submission while the worker runs.
 pub(crate) fn submit_ns(client: &mut impl Client) -> SubmitNs {
     pump(client, WARM_UP);
     let burst = burst_ns(client);
@@ -90,8 +91,8 @@ fn burst_ns(client: &mut impl Client) -> f64 {
     ns as f64 / submitted as f64
 }
 
-/// As the peer's own benchmark does it: a submission, then a look for results; but what was not
-/// accepted is submitted again until it is.
+/// Alternates between one submission and one poll, like the compared library's own benchmark.
+/// Unlike there, a rejected pass is resubmitted until it is accepted.
 fn pump_one_by_one(client: &mut impl Client, passes: u64) {
     let mut collected = 0;
     for submitted in 0..passes {
@@ -105,7 +106,7 @@ fn pump_one_by_one(client: &mut impl Client, passes: u64) {
     }
 }
 
-/// The median round trip of a pass after the worker had nothing to do for 5 ms.
+/// Returns the median round trip of a pass after the worker was idle for 5 ms.
 pub(crate) fn rtt_idle_ns(client: &mut impl Client) -> f64 {
     pump(client, WARM_UP);
     let mut ns = Vec::with_capacity(ROUND_TRIPS);

@@ -22,33 +22,34 @@ use crate::obstacle::{Excluded, Exclusion, Obstacle};
 use crate::queue::{HandlerQueue, QueueSet};
 use crate::time::{Instant, micros};
 
-/// Kinds of job that may not begin for now, by tenant and handler.
+/// The pairs of tenant and handler whose jobs may not start for now.
 pub type HeldUp = BTreeSet<(Tenant, HandlerName)>;
 
-/// What a claim of a node has to know of tenants and handlers: who is at a limit there, so that none of their
-/// jobs may begin now, and who has a weight.
+/// The conditions of a node's claim: which jobs to skip, for example because of a per-node limit,
+/// and how to weight tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtLimit {
-    /// Tenants.
+    /// The tenants to skip.
     pub tenants: BTreeSet<Tenant>,
-    /// Handlers.
+    /// The handlers to skip.
     pub handlers: BTreeSet<HandlerName>,
-    /// Queues.
+    /// The queues to skip.
     pub queues: QueueSet,
-    /// Handlers of one tenant each.
+    /// The pairs of tenant and handler to skip.
     pub kinds: HeldUp,
-    /// Whether jobs that are suspected of crashing a node are left out.
+    /// Whether crash suspects are skipped.
     pub suspects: bool,
-    /// When jobs whose keys belong to other nodes are taken. With `None`, they are like any others.
+    /// The conditions for taking jobs whose keys belong to other nodes. With `None`, such jobs get
+    /// no special treatment.
     pub reserve: Option<Reserve>,
     /// Whether a tenant's jobs are taken by age alone, whichever node they were placed on.
     pub by_age: bool,
-    /// If set, the free places of a mesh-wide limit are left to earlier jobs in the lanes that the claim
-    /// cannot take from, except for the lanes in this set.
+    /// If set, the claim leaves the free permits of a mesh-wide limit to earlier jobs in lanes that
+    /// it cannot take from. It does not yield to the lanes in this set.
     pub yields_except: Option<BTreeSet<HandlerQueue>>,
     /// The node's batch handlers. Their jobs are claimed, but start only when their chunk is closed.
     pub gathered: BTreeSet<HandlerName>,
-    /// The options that weights stand in; the default ones where all are equal.
+    /// The tenant options that supply the weights. Left at the default if every weight is 1.
     pub options: Arc<Tenants>,
 }
 
@@ -59,7 +60,7 @@ impl AtLimit {
             && !(self.gathered.contains(&job.spec.handler) && job.spec.terms.may_be_gathered())
     }
 
-    /// The jobs that a tenant has in a round where one of weight 1 has one.
+    /// Returns the number of jobs that the tenant gets per round.
     pub fn weight(&self, tenant: &Tenant) -> usize {
         self.options.of(tenant).share().max(1) as usize
     }
@@ -67,8 +68,8 @@ impl AtLimit {
 
 /// The gates of a node.
 ///
-/// Invariant: no more jobs of a tenant, or of a handler, are inside than its limits say, if those that
-/// enter ask [`Self::is_open`] first.
+/// Invariant: no tenant or handler exceeds its limits, provided that callers check
+/// [`Self::is_open`] before a job enters.
 #[derive(Clone, Debug, Default)]
 pub struct Gates {
     sharing: Sharing,
@@ -78,12 +79,12 @@ pub struct Gates {
     queues: GatesOf<Option<QueueName>>,
     /// The deferred tenants, each with the highest priority that may wait in the store.
     deferred: BTreeMap<Tenant, Option<i16>>,
-    /// The highest such priority of the tenants whose deferral has ended.
+    /// The highest waiting priority among the tenants whose deferral has ended.
     resumed: Option<i16>,
 }
 
 impl Gates {
-    /// All open.
+    /// Creates the gates, all of them open.
     pub fn new(sharing: Sharing) -> Self {
         let options = sharing.tenants.named.values().chain([&sharing.tenants.others]);
         let has_weights = options.map(TenantOptions::share).any(|weight| weight != 1);
@@ -92,7 +93,7 @@ impl Gates {
         Self { sharing, options, ..Self::default() }
     }
 
-    /// A tenant's share beside that of others.
+    /// Returns the tenant's weight.
     pub fn weight(&self, tenant: &Tenant) -> u32 {
         self.sharing.tenants.of(tenant).share()
     }
@@ -149,29 +150,29 @@ impl Gates {
             || self.deferred.get(tenant).is_some_and(Option::is_some)
     }
 
-    /// Whether a job of both may begin.
+    /// Returns `true` if a job of this tenant and handler may start.
     pub fn is_open(&self, tenant: &Tenant, handler: &HandlerName) -> bool {
         self.is_open_to(tenant) && self.is_open_for(handler)
     }
 
-    /// A job begins.
+    /// Records that a job starts.
     pub fn enter(&mut self, now: Instant, tenant: &Tenant, handler: &HandlerName) {
         let [of_tenant, of_handler] = self.limits(tenant, handler);
         self.tenants.change(now, tenant, of_tenant, |gate| gate.enter(now, of_tenant.rate));
         self.handlers.change(now, handler, of_handler, |gate| gate.enter(now, of_handler.rate));
     }
 
-    /// A job that had begun is over, or was given back.
+    /// Records that a started job has finished or was released.
     pub fn leave(&mut self, now: Instant, tenant: &Tenant, handler: &HandlerName) {
         let [of_tenant, of_handler] = self.limits(tenant, handler);
         self.tenants.change(now, tenant, of_tenant, Gate::leave);
         self.handlers.change(now, handler, of_handler, Gate::leave);
     }
 
-    /// A job of this priority waits where only a claim finds it. Returns whether a gate that is closed holds
-    /// it up: once that opens, [`Self::take_awaited`] tells.
+    /// Records that a job of this priority waits in the store. Returns `true` if a closed gate
+    /// blocks it, in which case [`Self::take_awaited`] reports the priority once the gate opens.
     pub fn await_opening(&mut self, tenant: &Tenant, handler: &HandlerName, priority: i16) -> bool {
-        // Each that is closed: whichever opens last tells of it.
+        // Mark every closed gate, so that the last one to open still reports the job.
         let by_tenant = self.tenants.await_opening(tenant, priority);
         let deferred = self.deferred.get_mut(tenant);
         let is_deferred = deferred.is_some();
@@ -192,7 +193,7 @@ impl Gates {
         closed.into_iter().find_map(|(is_closed, obstacle)| is_closed.then_some(obstacle))
     }
 
-    /// Lists the same obstacles for all jobs.
+    /// Lists all closed gates and deferred tenants.
     pub fn exclusions(&self) -> impl Iterator<Item = Exclusion> {
         let tenant = |of: &Tenant, obstacle| (Excluded::Tenant(of.clone()), obstacle);
         let handler = |of: &HandlerName| (Excluded::Handler(of.clone()), Obstacle::HandlerLimit);
@@ -213,8 +214,8 @@ impl Gates {
         AtLimit { options: self.options.clone(), ..AtLimit::default() }
     }
 
-    /// The highest priority of the jobs that a claim may find since gates have opened; the lowest of all
-    /// stands for one that is not known.
+    /// Takes the highest priority of the stored jobs that were waiting for gates that have since
+    /// opened. `i16::MIN` means that the priority is unknown.
     pub fn take_awaited(&mut self, now: Instant) -> Option<i16> {
         let Self { sharing, tenants, handlers, queues, .. } = self;
         let by_queues = queues.take_awaited(now, |queue| cap(sharing, queue.as_ref()));
@@ -224,15 +225,15 @@ impl Gates {
         by_tenants.max(by_handlers).max(by_queues).max(self.resumed.take())
     }
 
-    /// Tenants whose gates have opened or closed since this was asked last. Some may be named twice, or be as
-    /// they were.
+    /// Takes the tenants whose gates have opened or closed since the last call. The list may
+    /// contain duplicates, and gates that have changed back.
     pub fn take_moved(&mut self) -> Vec<Tenant> {
         self.handlers.moved.clear();
         self.queues.moved.clear();
         std::mem::take(&mut self.tenants.moved)
     }
 
-    /// Opens the gates whose time has come.
+    /// Opens the gates whose token buckets have refilled.
     pub fn handle_timeout(&mut self, now: Instant) {
         let Self { sharing, tenants, handlers, .. } = self;
         tenants.handle_timeout(now, |tenant| sharing.tenants.of(tenant).limits());
@@ -240,7 +241,7 @@ impl Gates {
         handlers.handle_timeout(now, |name| of_handler(name).unwrap_or_default());
     }
 
-    /// When the next gate opens that only time opens.
+    /// Returns the next time at which an empty token bucket gains a token.
     pub fn next_deadline(&self) -> Option<Instant> {
         let first = [self.tenants.opening.first().map(|(at, _)| *at)];
         first.into_iter().chain([self.handlers.opening.first().map(|(at, _)| *at)]).flatten().min()
@@ -252,7 +253,7 @@ impl Gates {
     }
 }
 
-/// The gates of queues, each of which is named as in a job's terms.
+/// The gates of queues. `None` is the default queue.
 impl Gates {
     /// Whether the queue's slots are capped.
     pub fn is_capped(&self, queue: Option<&QueueName>) -> bool {
@@ -302,16 +303,16 @@ fn cap(sharing: &Sharing, queue: Option<&QueueName>) -> Limits {
 /// The gate of one tenant, handler or queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Gate {
-    /// Jobs that have begun and not left.
+    /// The number of jobs in progress.
     inside: u32,
-    /// When the bucket is full, in microseconds times the rate's `max`, so that no job is lost to
-    /// rounding.
+    /// When the bucket will be full, in microseconds multiplied by the rate's `max` to avoid
+    /// rounding errors.
     full_at: u128,
-    /// The highest priority of jobs that wait for it to open, where only a claim finds them.
+    /// The highest priority of the jobs that wait in the store for this gate to open.
     awaited: Option<i16>,
-    /// Its place in [`GatesOf::opening`].
+    /// The gate's sort key in [`GatesOf::opening`].
     opens_at: Option<Instant>,
-    /// Its place in [`GatesOf::filling`].
+    /// The gate's sort key in [`GatesOf::filling`].
     as_new_at: Option<Instant>,
 }
 
@@ -328,14 +329,14 @@ impl Gate {
         self.inside = self.inside.saturating_sub(1);
     }
 
-    /// When the bucket has room for one more.
+    /// Returns the time from which the bucket holds at least one token.
     fn refilled_at(&self, rate: Option<Rate>) -> Instant {
         let room = |Rate { max, per }| u128::from(micros(per)) * u128::from(max.saturating_sub(1));
         time_of(self.full_at.saturating_sub(rate.map_or(0, room)), rate)
     }
 }
 
-/// The time in microseconds, of one that is multiplied by the rate's `max`.
+/// Converts a time that is scaled by the rate's `max` into an `Instant`.
 fn time_of(at: u128, rate: Option<Rate>) -> Instant {
     let at = at.div_ceil(rate.map_or(1, |rate| u128::from(rate.max.max(1))));
     Instant::from_micros(u64::try_from(at).unwrap_or(u64::MAX))
@@ -346,13 +347,13 @@ fn time_of(at: u128, rate: Option<Rate>) -> Instant {
 struct GatesOf<K> {
     gates: BTreeMap<K, Gate>,
     closed: BTreeSet<K>,
-    /// When those open whose bucket is empty.
+    /// The gates with an empty bucket, ordered by the time of their next token.
     opening: BTreeSet<(Instant, K)>,
-    /// When the others are as new that nobody is inside of.
+    /// The open, idle gates, ordered by when their bucket is full and they can be dropped.
     filling: BTreeSet<(Instant, K)>,
-    /// Those that were opened or closed.
+    /// The gates that have opened or closed.
     moved: Vec<K>,
-    /// Those that were opened while something waited for it.
+    /// The gates that have opened while jobs waited for them.
     opened: Vec<K>,
 }
 
@@ -370,7 +371,7 @@ impl<K> Default for GatesOf<K> {
 }
 
 impl<K: Ord + Clone> GatesOf<K> {
-    /// Changes a gate, and opens, closes or forgets it as that calls for.
+    /// Applies `change` to a gate, and then opens, closes or drops the gate as needed.
     fn change(&mut self, now: Instant, key: &K, limits: Limits, change: impl FnOnce(&mut Gate)) {
         if !limits.any() {
             return;
@@ -421,7 +422,8 @@ impl<K: Ord + Clone> GatesOf<K> {
         }
     }
 
-    /// Forgets what the bucket was used for that is full first, one that is closed only if all are.
+    /// Evicts the idle gate whose bucket refills first. A closed gate is evicted only if no open
+    /// one can be.
     fn forget_one(&mut self) {
         let is_idle = |(_, key): &&(Instant, K)| self.gates[key].inside == 0;
         let next = self.filling.first().or_else(|| self.opening.iter().find(is_idle));
@@ -462,7 +464,7 @@ impl<K: Ord + Clone> GatesOf<K> {
     fn take_awaited(&mut self, now: Instant, limits: impl Fn(&K) -> Limits) -> Option<i16> {
         let mut highest = None;
         for key in std::mem::take(&mut self.opened) {
-            // It may have closed again: then it is told of when it opens again.
+            // A gate that has closed again is reported when it next opens.
             if !self.closed.contains(&key) {
                 self.change(now, &key, limits(&key), |gate| {
                     highest = highest.max(gate.awaited.take());
@@ -493,7 +495,8 @@ mod tests {
         Instant::from_micros(ms * 1_000)
     }
 
-    /// Every tenant with these options, and the handler "one" for one job at a time.
+    /// Creates gates with these options for every tenant, and a concurrency limit of 1 for the
+    /// handler "one".
     fn gates(others: TenantOptions) -> Gates {
         let one = Limits { concurrency: Some(1), rate: None };
         let tenants = Tenants { others, ..Tenants::default() };
@@ -565,15 +568,15 @@ mod tests {
         assert_eq!((it.tenants.opening.len(), it.tenants.closed.len()), (0, 0));
     }
 
-    /// The definition of a bucket, in whole numbers: what it holds, in parts of a job.
+    /// A reference token bucket, which counts fractions of a token in integers.
     struct Bucket {
         holds: u128,
         at: Instant,
     }
 
     proptest! {
-        /// A job that asks first gets in exactly when the definitions say so, and each gate that is closed has
-        /// a reason to open: a job that leaves, or a time.
+        /// A gate is open exactly when the reference model allows a job. Every closed gate has a
+        /// running job or a deadline that will reopen it.
         #[test]
         fn never_more_than_the_limit_and_no_opening_is_lost(
             concurrency in prop::option::of(1u32..4),
@@ -601,7 +604,7 @@ mod tests {
                     }
                     2 => {
                         let then = now + Duration::from_micros(us);
-                        // Woken at each deadline, as a machine is.
+                        // Fire each deadline, as a driver would.
                         while let Some(at) = it.next_deadline().filter(|at| *at <= then) {
                             prop_assert!(at > now, "it is overdue");
                             it.handle_timeout(at);

@@ -60,7 +60,8 @@ impl Usage {
 /// A table of [`Usage`] for the 64 busiest tenants, with one combined total for all other tenants.
 #[derive(Clone, Debug)]
 pub struct Ledger<K> {
-    /// Each with its rank: the time that it used, and what the one had before it whose place it took.
+    /// Each tenant's rank and usage. The rank is the tenant's busy time plus the rank of the row
+    /// that it evicted.
     rows: BTreeMap<K, (Duration, Usage)>,
     others: Usage,
     /// The time in stalling polls, of the tenants that have a row.
@@ -138,7 +139,8 @@ mod tests {
             for name in names.by_ref().take(100) {
                 ledger.add(&name, &busy(10));
             }
-            // It begins late, and uses more than all small ones of its time together.
+            // This tenant arrives late, and uses more per round than all the small tenants
+            // together.
             ledger.add(&-1, &busy(2_000));
         }
         assert_eq!(ledger.rows().count(), TENANTS_TOLD_MAX);

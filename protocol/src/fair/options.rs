@@ -197,10 +197,10 @@ impl TenantOptions {
     }
 }
 
-/// How what a node has is shared.
+/// The settings for sharing a node among tenants, handlers and queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sharing {
-    /// Between tenants.
+    /// The options of the tenants.
     pub tenants: Tenants,
     /// The limits of handlers that have any.
     pub handlers: BTreeMap<HandlerName, Limits>,
@@ -211,14 +211,14 @@ pub struct Sharing {
 /// The options of every tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tenants {
-    /// Those that have options of their own.
+    /// The tenants that have options of their own.
     pub named: BTreeMap<Tenant, TenantOptions>,
-    /// What each of the others has.
+    /// The options for every other tenant.
     pub others: TenantOptions,
 }
 
 impl Tenants {
-    /// What `tenant` has.
+    /// Returns the options of `tenant`.
     pub fn of(&self, tenant: &Tenant) -> &TenantOptions {
         self.named.get(tenant).unwrap_or(&self.others)
     }

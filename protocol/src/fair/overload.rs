@@ -14,31 +14,31 @@ use crate::id::Tenant;
 use crate::limits::{GATES_MAX, OVERLOAD_WINDOW};
 use crate::time::Instant;
 
-/// The tenants whose jobs wait for longer than their options say.
+/// Tracks the tenants whose queueing delay exceeds their `wait_max`.
 #[derive(Clone, Debug, Default)]
 pub struct Overload {
     tenants: Tenants,
-    /// At most [`GATES_MAX`]: of more, the newcomers are not refused.
+    /// Holds at most [`GATES_MAX`] tenants. The jobs of further tenants are not rejected.
     late: BTreeMap<Tenant, Late>,
     swept_at: Instant,
 }
 
-/// Each job of the tenant that has begun lately had waited for too long.
+/// A period in which every job that a tenant started had waited too long.
 #[derive(Clone, Debug)]
 struct Late {
     since: Instant,
     last: Instant,
-    /// What the last one had waited.
+    /// The queueing delay of the latest job.
     waited: Duration,
 }
 
 impl Overload {
-    /// Nobody is, and `tenants` have these options.
+    /// Creates a tracker with no overloaded tenants.
     pub fn new(tenants: Tenants) -> Self {
         Self { tenants, late: BTreeMap::new(), swept_at: Instant::ZERO }
     }
 
-    /// A job begins that could have for as long as it `waited`.
+    /// Records that a job starts after a queueing delay of `waited`.
     pub fn observe(&mut self, now: Instant, tenant: &Tenant, waited: Duration) {
         let Some(wait_max) = self.tenants.of(tenant).longest_wait() else { return };
         if waited <= wait_max {
@@ -50,11 +50,13 @@ impl Overload {
         }
     }
 
-    /// What the last job of the tenant had waited, if further ones are to be refused: until one begins that
-    /// waited less, or, where none of them waits any more, none has begun for [`OVERLOAD_WINDOW`].
+    /// Returns the tenant's latest queueing delay if its new jobs must be rejected. Rejection ends
+    /// when a job starts within `wait_max`, or when no job is waiting and none has started for
+    /// [`OVERLOAD_WINDOW`].
     ///
-    /// `waits` says whether one waits on this node, `may_wait` whether one was left to the store and is not known to
-    /// have begun. That one is waited for as long as the last had waited: it has begun by then, here or elsewhere.
+    /// `waits` returns whether a job of the tenant waits on this node. `may_wait` returns whether
+    /// one was left in the store and is not known to have started. Such a job counts as waiting
+    /// only for the latest queueing delay, by which time it should have started on some node.
     pub fn refuses(
         &self,
         now: Instant,
@@ -93,7 +95,8 @@ mod tests {
         Overload::new(Tenants { named, others })
     }
 
-    /// Where jobs of the tenant wait: on the node, or perhaps in the store.
+    /// Calls `Overload::refuses`. `waits` holds whether jobs wait on the node, and whether some may
+    /// wait in the store.
     fn refuses(it: &Overload, ms: u64, tenant: &Tenant, waits: [bool; 2]) -> Option<Duration> {
         it.refuses(at_ms(ms), tenant, || waits[0], || waits[1])
     }
@@ -103,7 +106,8 @@ mod tests {
         let mut it = overload();
         let (a, patient): (Tenant, Tenant) = ("a".parse().unwrap(), "patient".parse().unwrap());
         let ms = Duration::from_millis;
-        // When a job begins, what it has waited, and what newcomers are told then.
+        // Each row has a job's start time, its queueing delay, and the expected result for new
+        // jobs.
         let seen = [
             (0, 500, None),
             (99, 400, None),
@@ -123,7 +127,7 @@ mod tests {
         assert_eq!(refuses(&it, 302, &a, [false, false]), Some(ms(21)));
         assert_eq!(refuses(&it, 9_000, &a, [true, false]), Some(ms(21)), "others still wait");
         assert_eq!(refuses(&it, 303, &a, [false, false]), None);
-        // One was left to the store: it would have begun by now.
+        // A job left in the store prolongs the rejection until it should have started.
         assert_eq!(refuses(&it, 323, &a, [false, true]), Some(ms(21)));
         assert_eq!(refuses(&it, 324, &a, [false, true]), None);
     }

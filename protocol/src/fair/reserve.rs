@@ -1,4 +1,4 @@
-//! Weighs the affinity of jobs with a key against idle slots and the turns of tenants.
+//! Balances key affinity against idle slots and the rotation of tenants.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use std::time::Duration;
 pub struct Reserve {
     /// A reserved job is skipped until it has been due for this long.
     pub age: Duration,
-    /// The jobs that the node needs to keep its slots busy. If only one tenant has jobs of a
-    /// priority, reserved jobs fill the claim to at most this size, and the claim ends there.
-    /// Among several tenants they keep their turns, because fairness outranks affinity.
+    /// The number of jobs that the node needs to keep its slots busy. If only one tenant has jobs
+    /// of a priority, reserved jobs fill the claim to at most this size, and the claim ends there.
+    /// With several tenants, reserved jobs stay in the rotation, because fairness outranks
+    /// affinity.
     pub need: usize,
 }

@@ -1,15 +1,15 @@
 //! Schedules tenants by deficit round robin over measured time (Shreedhar and Varghese, 1995).
 //!
-//! In each round, a tenant with work gets one quantum of time per unit of weight. A turn lasts
-//! until a quantum is used up or the tenant has no more work, and the tenant is charged when the
-//! turn ends. A tenant whose single step overran its credit is in debt, and is skipped until later
-//! quanta have repaid it.
+//! In each round, a tenant with work gets one quantum of time per unit of weight, which is added to
+//! its balance. A time slice lasts until a quantum is used up or the tenant has no more work, and
+//! the tenant is charged when the slice ends. A tenant that overran its balance in a single poll is
+//! in debt, and is skipped until later quanta have repaid the debt.
 //!
-//! A newly active tenant with little work runs right after the current turn, however many tenants
-//! are busy, like a new flow in FQ-CoDel (RFC 8290). That turn uses its quantum for the round. New
-//! and existing tenants alternate, so an endless stream of new tenants starves nobody.
+//! A newly active tenant with little work runs right after the current slice, however many tenants
+//! are busy, like a new flow in FQ-CoDel (RFC 8290). Its slice counts against its quantum for the
+//! round. New and existing tenants alternate, so an endless stream of new tenants starves nobody.
 //!
-//! An idle tenant does not accumulate credit. When no tenant has work, all debts are cleared,
+//! An idle tenant does not accumulate a balance. When no tenant has work, all debts are cleared,
 //! because nobody is waiting for them to be repaid.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,18 +17,19 @@ use std::time::Duration;
 
 use crate::limits::{TENANT_DEBT_MAX, TENANT_WEIGHT_MAX, TENANTS_IDLE_MAX};
 
-/// Whose turn it is, of tenants that are named by `K`.
+/// A deficit round robin scheduler for tenants identified by `K`.
 #[derive(Clone, Debug)]
 pub struct RoundRobin<K> {
     quantum_ns: i64,
     accounts: BTreeMap<K, Account>,
-    /// Came with something to do, and have credit.
+    /// The newly active tenants with a positive balance.
     newcomers: VecDeque<K>,
-    /// Had a turn, and have credit left.
+    /// The tenants that have already run and have a positive balance.
     turns: VecDeque<K>,
-    /// Have none left in this round.
+    /// The tenants that have used up their balance for this round.
     spent: VecDeque<K>,
-    /// Turns of newcomers before the next round begins, however many there are by then.
+    /// The remaining slices for newcomers before the next round begins. Later arrivals do not
+    /// increase it.
     ahead: usize,
     round: u64,
     newcomer_was_last: bool,
@@ -38,15 +39,15 @@ pub struct RoundRobin<K> {
 #[derive(Clone, Copy, Debug)]
 struct Account {
     weight: i64,
-    /// Below 0 it is a debt.
+    /// The time that the tenant may still use. A negative value is a debt.
     credit_ns: i64,
-    /// The last round whose quanta it has.
+    /// The last round for which the tenant has received its quanta.
     round: u64,
     is_idle: bool,
 }
 
 impl<K: Ord + Clone> RoundRobin<K> {
-    /// A round without tenants. A `quantum` is 1 microsecond to a second; others count as the nearest.
+    /// Creates an empty scheduler. `quantum` is clamped to between 1 microsecond and 1 second.
     pub fn new(quantum: Duration) -> Self {
         Self {
             quantum_ns: ns(quantum.clamp(Duration::from_micros(1), Duration::from_secs(1))),
@@ -61,8 +62,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
     }
 
-    /// `tenant` has something to do. Nothing changes if it had before. Its weight is 1 to
-    /// [`TENANT_WEIGHT_MAX`]; others count as the nearest.
+    /// Marks `tenant` as having work. A tenant that is already active keeps its position. `weight`
+    /// is clamped to between 1 and [`TENANT_WEIGHT_MAX`].
     pub fn ready(&mut self, tenant: &K, weight: u32) {
         let weight = i64::from(weight.clamp(1, TENANT_WEIGHT_MAX));
         let new = Account { weight, credit_ns: 0, round: 0, is_idle: true };
@@ -93,10 +94,12 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
     }
 
-    /// Whose turn it is, and how long it lasts. It is over with [`end`](Self::end).
+    /// Starts the next time slice, and returns its tenant and length. Call [`end`](Self::end)
+    /// afterwards.
     pub fn begin(&mut self) -> Option<(K, Duration)> {
         loop {
-            // Newcomers may come without an end: those that have spent theirs take turns with them.
+            // Newcomers may arrive forever, so start a new round once the exhausted tenants have
+            // waited enough.
             let have_waited = self.ahead == 0 && self.newcomer_was_last && !self.spent.is_empty();
             if self.turns.is_empty() && (self.newcomers.is_empty() || have_waited) {
                 self.next_round();
@@ -115,12 +118,13 @@ impl<K: Ord + Clone> RoundRobin<K> {
                 let lasts_ns = credit_ns.min(self.quantum_ns).unsigned_abs();
                 return Some((tenant, Duration::from_nanos(lasts_ns)));
             }
-            // It was charged meanwhile.
+            // The tenant was charged while it was queued.
             self.spend(tenant);
         }
     }
 
-    /// The turn of `tenant` is over: it lasted so long, and there `is_more` to do or not.
+    /// Ends the time slice of `tenant`, which lasted `took`. `is_more` is whether the tenant still
+    /// has work.
     pub fn end(&mut self, tenant: &K, took: Duration, is_more: bool) {
         self.charge(tenant, took);
         let Some(account) = self.accounts.get_mut(tenant) else { return };
@@ -137,7 +141,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         if self.idle == self.accounts.len() {
             self.forget_idle(|_| false);
         } else if self.idle > TENANTS_IDLE_MAX {
-            // Those that owe nothing may gain a quantum by it. Where nearly all owe, all are let off.
+            // Drop the idle tenants without debt, which gains them at most a quantum. If too many
+            // remain, forgive their debts too.
             self.forget_idle(|account| account.credit_ns < 0);
             if self.idle > TENANTS_IDLE_MAX / 2 {
                 self.forget_idle(|_| false);
@@ -145,7 +150,8 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
     }
 
-    /// `tenant` has used so much, beside its turns or after them. It owes that while others have work.
+    /// Charges `tenant` for time used inside or outside its slices. Any debt lasts while other
+    /// tenants have work.
     pub fn charge(&mut self, tenant: &K, took: Duration) {
         if !self.accounts.contains_key(tenant) && self.idle < self.accounts.len() {
             let account = Account { weight: 1, credit_ns: 0, round: self.round, is_idle: true };
@@ -158,23 +164,23 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
     }
 
-    /// What `tenant` owes.
+    /// Returns the debt of `tenant`.
     pub fn debt(&self, tenant: &K) -> Duration {
         let credit_ns = self.accounts.get(tenant).map_or(0, |account| account.credit_ns);
         Duration::from_nanos(credit_ns.min(0).unsigned_abs())
     }
 
-    /// Tenants that are remembered.
+    /// Returns the number of tracked tenants.
     pub fn len(&self) -> usize {
         self.accounts.len()
     }
 
-    /// Whether nobody has anything to do, or owes anything.
+    /// Returns `true` if no tenant has work or debt.
     pub fn is_empty(&self) -> bool {
         self.accounts.is_empty()
     }
 
-    /// `tenant` has to wait for the next round: for those who are here, and for one that comes.
+    /// Queues `tenant` for the next round, behind the current newcomers and at most one more.
     fn spend(&mut self, tenant: K) {
         if self.spent.is_empty() {
             self.ahead = self.newcomers.len() + 1;
@@ -182,7 +188,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
         self.spent.push_back(tenant);
     }
 
-    /// Goes on to the first round in which somebody who waits for it has credit.
+    /// Advances to the first round in which a waiting tenant has a positive balance.
     fn next_round(&mut self) {
         let rounds = |account: &Account| {
             let each = account.weight * self.quantum_ns;
@@ -191,7 +197,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
         let waiting = self.spent.iter().filter_map(|tenant| self.accounts.get(tenant));
         let rounds = match self.newcomers.is_empty() {
             true => waiting.map(rounds).min().unwrap_or(1).max(1),
-            // Somebody else has work: nobody's debt is let off for that.
+            // Newcomers have work, so skipping rounds would forgive debts at their expense.
             false => 1,
         };
         self.round += rounds.unsigned_abs();
@@ -204,7 +210,7 @@ impl<K: Ord + Clone> RoundRobin<K> {
         }
         self.ahead = self.newcomers.len() + 1;
         if !self.newcomers.is_empty() {
-            // Such rounds are many: who is idle has a bound of its own.
+            // These rounds are too frequent for a sweep. `end` bounds the number of idle tenants.
             return;
         }
         let (round, quantum_ns) = (self.round, self.quantum_ns);
@@ -239,7 +245,8 @@ mod tests {
         Duration::from_micros(n)
     }
 
-    /// Serves turns in steps of a tenant's length, all of them busy, and returns what each got.
+    /// Runs time slices for always-busy tenants whose polls take `steps[tenant]`. Returns the time
+    /// that each tenant got.
     fn serve(round: &mut RoundRobin<usize>, steps: &[Duration], turns: usize) -> Vec<Duration> {
         let mut got = vec![Duration::ZERO; steps.len()];
         for _ in 0..turns {
@@ -265,7 +272,7 @@ mod tests {
             round.end(&busy, us(100), true);
         }
         round.ready(&"quiet", 1);
-        // It takes turns with those that were here: none but "c" have any left.
+        // The newcomer goes after "c", the only tenant with a balance left.
         assert_eq!(round.begin(), Some(("c", QUANTUM)));
         round.end(&"c", us(100), true);
         assert_eq!(round.begin(), Some(("quiet", QUANTUM)));
@@ -292,7 +299,7 @@ mod tests {
         }
         let (a, b) = (('a', us(50)), ('b', QUANTUM));
         assert_eq!(order, [b, b, b, a, b]);
-        // A debt outlasts an idle time while others have work, and no longer.
+        // An idle tenant keeps its debt only while other tenants have work.
         let (tenant, _) = round.begin().unwrap();
         round.end(&tenant, us(100_000), false);
         assert!(!round.debt(&tenant).is_zero());
@@ -320,7 +327,7 @@ mod tests {
             assert_eq!(round.begin(), Some((tenant, QUANTUM)));
             round.end(&tenant, if tenant == 'a' { Duration::ZERO } else { QUANTUM }, tenant == 'b');
         }
-        // Its task has run beside the turns of the other.
+        // A task of 'a' has run outside its slices.
         round.charge(&'a', us(250));
         round.ready(&'a', 1);
         let order: Vec<_> = (0..4)
@@ -382,7 +389,7 @@ mod tests {
         let mut round = RoundRobin::new(QUANTUM);
         round.ready(&0, 1);
         for name in 1..=1_000_000 {
-            // There is always somebody with work, so nothing is forgotten for free.
+            // Some tenant always has work, so the table is never simply cleared.
             round.ready(&name, 1);
             let (tenant, _) = round.begin().unwrap();
             round.end(&tenant, us(500), false);
@@ -424,7 +431,8 @@ mod tests {
                 round.end(&next, us(took), is_more);
                 prop_assert!(round.debt(&next) <= TENANT_DEBT_MAX);
                 busy.remove(&next);
-                // By the longest step that others owe, and a turn of each.
+                // The bound is one slice per tenant for each round that the largest debt takes to
+                // repay.
                 for waited in busy.values_mut() {
                     *waited += 1;
                     prop_assert!(*waited <= 6 * 21, "{waited}");

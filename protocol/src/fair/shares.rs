@@ -22,10 +22,10 @@ use crate::limits::{
 };
 use crate::time::Instant;
 
-/// The assumed duration of a job until any has ended.
+/// The assumed duration of a job until one has been measured.
 const UNMEASURED: Duration = Duration::from_millis(1);
 
-/// How often running jobs are charged at most.
+/// The minimum interval between charges for running jobs.
 const CHARGE_EVERY: Duration = Duration::from_millis(100);
 
 /// At most one in this many slots is kept free, rounded up.
@@ -39,7 +39,7 @@ pub struct Shares {
     runs: HashMap<JobId, Run>,
     /// The position of the tenant that was served last.
     reached: u128,
-    /// Seven eighths of the typical advance for a job, over all tenants.
+    /// Seven eighths of the typical up-front charge for a job, over all tenants.
     entry_cost: Option<Duration>,
     slots: usize,
     now: Instant,
@@ -66,7 +66,7 @@ struct Account {
     duration: Option<Duration>,
     running: usize,
     is_queued: bool,
-    /// Whether further jobs were queued when its last job started, and some still are.
+    /// Whether the tenant had more jobs queued when its last job started, and still has.
     has_backlog: bool,
     /// The priority of further jobs that the store is likely to hold.
     stored: Option<i16>,
@@ -91,18 +91,19 @@ impl Account {
         self.credit += refund - back;
     }
 
-    /// Whether its jobs are known to free their slots soon. Slots are not kept from such jobs,
+    /// Returns `true` if the tenant's jobs are known to be short. Short jobs need not leave room,
     /// because the executor starts them in batches.
     fn is_short(&self) -> bool {
         self.duration.is_some_and(|duration| duration <= BATCH_SERVICE_MAX)
     }
 
-    /// Its running jobs, unless they are short.
+    /// Returns the number of running jobs, or 0 if the tenant's jobs are known to be short.
     fn lasting(&self) -> usize {
         if self.is_short() { 0 } else { self.running }
     }
 
-    /// Its running jobs, if they are known to be long.
+    /// Returns the number of running jobs if the tenant's jobs are known to be long, and otherwise
+    /// 0.
     fn long(&self) -> usize {
         self.duration.map_or(0, |_| self.lasting())
     }
@@ -186,7 +187,8 @@ impl Shares {
         self.update(tenant, |account| (account.is_queued, account.has_backlog) = (false, false));
     }
 
-    /// Positions a tenant that is arriving. One whose jobs only waited in the store keeps its place.
+    /// Assigns a position to an arriving tenant. A tenant whose jobs were waiting in the store
+    /// keeps its position.
     pub fn admit(&mut self, tenant: &Tenant, weight: u32) {
         if !self.accounts.contains_key(tenant) {
             let account = Account { weight, active_at: self.now, ..Account::default() };
@@ -203,8 +205,8 @@ impl Shares {
         });
     }
 
-    /// Charges an admitted tenant in advance for a job that goes to the executor. `is_turn` is false
-    /// if the job has bypassed queued jobs, whose tenants then keep their places.
+    /// Charges an admitted tenant in advance for a job that goes to the executor. `is_turn` is
+    /// false if the job has bypassed queued jobs, whose tenants then keep their positions.
     pub fn start(&mut self, job: JobId, tenant: &Tenant, is_turn: bool) {
         self.finish(&job, None);
         let Some(account) = self.accounts.get(tenant) else { return };
@@ -240,9 +242,9 @@ impl Shares {
         }
     }
 
-    /// Notes which tenants a claim has brought jobs of, each with its weight, and with the priority
-    /// of further jobs if the store is likely to hold any. Other tenants are awaited further only if
-    /// the claim has skipped them.
+    /// Records the tenants that a claim returned jobs for. Each entry has the tenant, its weight,
+    /// and the priority of the further jobs that the store likely holds. Other tenants stay awaited
+    /// only if the claim skipped them.
     pub fn claimed(
         &mut self,
         tenants: &[(&Tenant, u32, Option<i16>)],
@@ -273,8 +275,8 @@ impl Shares {
         self.update(tenant, |account| account.stored = priority);
     }
 
-    /// Returns the tenant that is furthest behind of those whose next job is in the store, with its
-    /// position and that job's priority.
+    /// Among the tenants whose next job is in the store, returns the one with the lowest position,
+    /// along with that position and the job's priority.
     pub fn awaited(&self) -> Option<(&Tenant, u128, i16)> {
         let (position, tenant) = self.index.awaited.first()?;
         Some((tenant, *position, self.accounts.get(tenant)?.stored?))
@@ -295,7 +297,8 @@ impl Shares {
         kept > 0 && self.slots > 1 && self.accounts.get(tenant).is_some_and(fills)
     }
 
-    /// Whether jobs of the tenant could come to take a slot that is kept for others.
+    /// Returns `true` if the tenant's jobs could eventually occupy a slot that is kept for other
+    /// tenants.
     pub fn may_crowd(&self, tenant: &Tenant) -> bool {
         let own = self.accounts.get(tenant);
         self.accounts.len() > usize::from(own.is_some()) && !own.is_some_and(Account::is_short)
@@ -341,7 +344,8 @@ impl Shares {
         for (tenant, time) in due {
             self.update(&tenant, |account| account.charge(time));
         }
-        // No job may start for a long time. A tenant that arrives has no claim to the time before.
+        // Advance `reached` even while no job starts, so that a new tenant is not owed the time
+        // before it arrived.
         let busy = self.accounts.values().filter(|it| it.idle_since().is_none());
         let awaited = self.index.awaited.first().map(|(position, _)| *position);
         let lowest = busy.map(|account| account.position).chain(awaited).min().unwrap_or(0);

@@ -1,8 +1,8 @@
 //! The comparison of the claims that the store lists for a node with the jobs that the node holds.
 //!
-//! An [`Audit`] begins with the store's listing and visits the deque, the executor and the host of actors.
-//! Each removes the jobs that it holds. Jobs move only in that direction, so none can slip between the
-//! two. The differences that remain may be due to requests in flight, so
+//! An [`Audit`] begins with the store's listing and visits the deque, the executor and `ActorHost`.
+//! Each removes the jobs that it holds. Jobs move only in that direction, so the audit cannot miss
+//! a moving job. The differences that remain may be due to requests in flight, so
 //! [`Orphans`](super::lease::Orphans) repairs only those that persist.
 
 use std::collections::BTreeSet;

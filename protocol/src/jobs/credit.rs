@@ -31,7 +31,8 @@ use crate::limits::{
 };
 use crate::time::micros;
 
-/// More than this many jobs per slot in the executor are a backlog, however briefly they waited.
+/// The number of jobs per slot above which the executor assumes a backlog, however briefly the jobs
+/// waited.
 const BACKLOG_ROUNDS: usize = 4;
 
 /// The credits of one executor.
@@ -43,7 +44,7 @@ pub struct CreditLine {
     start_us: u64,
     /// The smoothed time for which one credit's job or chunk holds its slot.
     service_us: u64,
-    /// The same per job, which is shorter if jobs run in chunks.
+    /// The smoothed slot time per job. It is less than `service_us` if jobs run in chunks.
     job_us: u64,
     /// The longest wait of the jobs that arrived since the last refill.
     waited_us: u64,
@@ -53,8 +54,8 @@ pub struct CreditLine {
 }
 
 impl CreditLine {
-    /// The line of an executor with this number of slots, of which none is granted yet. Without slots it
-    /// stays so.
+    /// Creates the credit line of an executor with `slots` slots. With 0 slots, it never grants a
+    /// credit.
     pub fn new(slots: usize) -> Self {
         Self {
             slots,
@@ -134,12 +135,12 @@ impl CreditLine {
         self.waited_us = self.waited_us.max(micros(waited));
     }
 
-    /// Credits that are unspent, or whose job has not left its slot.
+    /// Returns the number of credits that are unspent, or whose job has not left its slot.
     pub fn granted(&self) -> usize {
         self.granted
     }
 
-    /// This number of jobs has left: each gives its credit back.
+    /// Takes back the credits of `jobs` jobs that have left the executor.
     pub fn give_back(&mut self, jobs: usize) {
         self.granted = self.granted.saturating_sub(jobs);
     }
@@ -149,12 +150,12 @@ impl CreditLine {
         self.granted += jobs;
     }
 
-    /// A start took so long to commit.
+    /// Records how long a start took to commit.
     pub fn observe_start(&mut self, took: Duration) {
         smooth(&mut self.start_us, took);
     }
 
-    /// A job held its slot for so long.
+    /// Records how long a job held its slot.
     pub fn observe_service(&mut self, took: Duration) {
         self.observe_chunk(took, 1);
     }
@@ -165,8 +166,8 @@ impl CreditLine {
         (0..jobs).for_each(|_| smooth(&mut self.job_us, took / jobs as u32));
     }
 
-    /// Jobs that hold their slots have done so for this long on average, and go on: those that come are taken to last
-    /// no less, until shorter ones have ended.
+    /// Raises the estimated job duration to `so_far`, the mean age of the running jobs. The
+    /// estimate falls again when shorter jobs finish.
     pub fn observe_running(&mut self, so_far: Duration) {
         self.service_us = self.service_us.max(micros(so_far));
         self.job_us = self.job_us.max(micros(so_far));
@@ -177,12 +178,12 @@ impl CreditLine {
         self.job_us
     }
 
-    /// Smoothed time that a job or a chunk holds its slot, in microseconds; 0 while none has.
+    /// Returns the smoothed slot time per job or chunk, in microseconds, or 0 if none has run.
     pub fn service_us(&self) -> u64 {
         self.service_us
     }
 
-    /// How many jobs the slots work off in this time, if they go on as they did; 0 while none has run.
+    /// Estimates how many jobs the slots finish in `time`. Returns 0 if no job has run.
     pub fn jobs_within(&self, time: Duration) -> usize {
         Pace { slots: self.slots, service_us: self.service_us, ..Pace::default() }.jobs_within(time)
     }
@@ -211,7 +212,7 @@ impl CreditLine {
         }
         let starts_us = (self.slots as u64).saturating_mul(self.start_us);
         let finish_meanwhile = starts_us.div_ceil(self.service_us);
-        // One more than finish on average: starts are not evenly spaced.
+        // Add one to the average, because starts are not evenly spaced.
         let ahead = usize::try_from(finish_meanwhile.saturating_add(1)).unwrap_or(usize::MAX);
         self.slots.saturating_add(ahead.min(self.surplus_max()))
     }
@@ -224,14 +225,16 @@ impl CreditLine {
         self.work_ahead().max(self.slots)
     }
 
-    /// The surplus under a backlog: up to two rounds of the slots, or more for very short jobs.
+    /// Returns the surplus under a backlog: up to two rounds of the slots, or more for very short
+    /// jobs.
     fn batch(&self) -> usize {
         self.jobs_within(BATCH_SERVICE_MAX)
             .min(self.slots.saturating_mul(2))
             .max(self.surplus_max())
     }
 
-    /// The surplus at which a batch is refilled. The cap keeps batches large on a slow store.
+    /// Returns the surplus at which a batch is refilled. The cap keeps batches large on a slow
+    /// store.
     fn refill_mark(&self) -> usize {
         let finish_meanwhile = self.jobs_within(Duration::from_micros(self.start_us));
         finish_meanwhile.max(1).min(self.batch() / 2)

@@ -6,12 +6,12 @@
 //!    the remaining time.
 //! 3. The node stops renewing its lease and ends it locally. From here on no handler is polled and
 //!    no new generation is registered.
-//! 4. The node retires the lease, and the store requeues any jobs that the node still holds. Only then
-//!    does it announce that it is leaving, because its peers claim when they hear that.
+//! 4. The node retires the lease, and the store requeues any jobs that the node still holds. Only
+//!    then does it announce that it is leaving, because the announcement makes its peers claim.
 //!
-//! A step that times out, or whose actor has stopped, counts as done, so shutdown always completes.
-//! Jobs that a failed step leaves behind go to other nodes when the lease expires. In particular,
-//! the lease is not retired unless the handlers are confirmed to have been dropped.
+//! A phase that times out, or whose actor has stopped, counts as done, so shutdown always
+//! completes. Jobs that a failed phase leaves behind go to other nodes when the lease expires. In
+//! particular, the lease is not retired unless the handlers are confirmed to have been dropped.
 //!
 //! Invariant: the lease is retired only after its last handler has been dropped and renewals have
 //! stopped. No accepted job is lost, and none runs on two nodes at once.
@@ -23,30 +23,30 @@ use crate::limits::STOP_STEP_LIMIT;
 use crate::machine::Machine;
 use crate::time::Instant;
 
-/// What a [`Drain`] is told.
+/// An input to a [`Drain`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// End the node; handlers may return until then. May come again: the earliest deadline counts.
+    /// Starts the shutdown. If this is sent repeatedly, the earliest deadline applies.
     Begin {
-        /// When handlers are dropped.
+        /// The time at which handlers that are still running are dropped.
         deadline: Instant,
     },
-    /// A step was answered.
+    /// A phase has completed.
     Answered(Answer),
-    /// A step failed, or the actor that was asked is gone.
+    /// A phase has failed, or its actor has stopped.
     Failed(Step),
 }
 
-/// The answer to a step.
+/// The result of a shutdown phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`Step::CloseDeque`]: what is left in the deque.
+    /// The result of [`Step::CloseDeque`]: the claims that were still in the deque.
     Closed(Vec<Claim>),
-    /// To [`Step::Release`]: the number of jobs that the store took back.
+    /// The result of [`Step::Release`]: the number of jobs released.
     Released(usize),
-    /// To [`Step::Retire`]: the number of jobs that the store requeued.
+    /// The result of [`Step::Retire`]: the number of jobs that the store requeued.
     Retired(usize),
-    /// To any other.
+    /// Any other phase has completed.
     Done(Step),
 }
 
@@ -61,63 +61,64 @@ impl Answer {
     }
 }
 
-/// One step of the end, in their order.
+/// The phases of a shutdown, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// Close the deque.
     CloseDeque,
-    /// Release what was left in it.
+    /// Release the claims that were still in the deque.
     Release,
     /// Wait until no handler runs.
     AwaitHandlers,
-    /// Drop the handlers that still run. Only after a deadline that was missed.
+    /// Drop the handlers that are still running. Skipped if all returned by the deadline.
     CancelHandlers,
-    /// Stop the workers of passes, each after the pass that it runs.
+    /// Stop the pass workers, each after its current pass.
     StopWorkers,
-    /// Stop the keeper of the lease, and send the last messages of topics.
+    /// Stop the lease keeper, and send the pending topic messages.
     StopKeeper,
     /// Retire the lease.
     Retire,
-    /// Announce the leave.
+    /// Announce that this node is leaving.
     AnnounceLeave,
 }
 
-/// What a [`Drain`] asks for.
+/// An action that a [`Drain`] requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Steal nothing more.
+    /// Stop stealing.
     CloseStealer,
-    /// Begin nothing more: what was started ahead of its slot is given back beside the other steps.
+    /// Stop starting jobs. Jobs that still wait for a slot are released concurrently with the next
+    /// phases.
     CloseExecutor,
-    /// Do this; [`Input::Answered`] is the answer.
+    /// Run this phase; [`Input::Answered`] is the answer.
     Do(Step),
     /// Release these claims ([`Step::Release`]).
     Release(Vec<Claim>),
     /// The lease is over for this node: no handler may be polled under it.
     EndLease,
-    /// All is done.
+    /// The shutdown is complete.
     Ended(Report),
 }
 
-/// How it went.
+/// The outcome of a shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Whether every handler had returned in time.
     pub finished: bool,
-    /// Jobs that were given back to the store.
+    /// The number of jobs that were released to the store.
     pub released: usize,
     /// Whether the store has retired the lease.
     pub retired: bool,
 }
 
-/// The end of a node, from its first step to its report.
+/// The state machine for a node's graceful shutdown.
 #[derive(Debug, Default)]
 pub struct Drain {
-    /// What is being done, and when it counts as done.
+    /// The current phase, and when it times out.
     doing: Option<(Step, Instant)>,
-    /// When handlers are dropped; none before it began.
+    /// When handlers are dropped. `None` until the shutdown begins.
     deadline: Option<Instant>,
-    /// Nobody has said that the handlers were dropped.
+    /// Whether `CancelHandlers` failed or timed out, so that handlers may still be running.
     is_blocked: bool,
     report: Report,
     effects: VecDeque<Effect>,
@@ -146,7 +147,7 @@ impl Drain {
         self.effects.push_back(Effect::Do(step));
     }
 
-    /// The step that is being done is over, with its answer or without.
+    /// Ends the current phase and starts the next. `answer` is `None` after a failure or a timeout.
     fn advance(&mut self, now: Instant, answer: Option<Answer>) {
         let Some((step, _)) = self.doing.take() else { return };
         match (step, answer) {
@@ -196,7 +197,7 @@ impl Machine for Drain {
     type Input = Input;
     type Effect = Effect;
 
-    /// What answers a step that is over already changes nothing.
+    /// Handles an input. Late replies to earlier phases are ignored.
     fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Begin { deadline } => self.begin(now, deadline),
@@ -311,7 +312,7 @@ mod tests {
         while let Some(at) = it.poll_timeout() {
             now = now.max(at.as_micros() / 1_000);
             let step = it.doing.expect("a step has a time").0;
-            // Half of them fail, the others are never answered.
+            // Half of the phases fail, and the others time out.
             if seen.len() % 2 == 0 {
                 it.handle(at_ms(now), Input::Failed(step));
                 seen.extend(effects(&mut it));
@@ -325,7 +326,7 @@ mod tests {
             Effect::Do(Step::StopKeeper),
             Effect::EndLease,
             Effect::Do(Step::AnnounceLeave),
-            // Its handlers may run on: the lease is left to run out.
+            // Handlers may still be running, so the lease is left to expire.
             Effect::Ended(Report::default()),
         ];
         assert_eq!(seen, all, "nothing was finished, released or retired");

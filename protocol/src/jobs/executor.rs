@@ -1,20 +1,19 @@
 //! The state machine that runs jobs on a node, from committing their start to recording their
 //! result.
 //!
-//! A job goes through four stages: *starting* while the store commits its start, *ready* while it
-//! waits for a slot, *running*, and *recording* while the store commits its result. There are two
-//! more. A job is *waiting*, before it starts, if it or an earlier job has to run alone
-//! (`solitude.rs`). A ready job is *returning* during a drain, while its start and the attempt that
-//! the start counted are undone.
+//! A job normally goes through four phases: *starting* while the store commits its start, *ready*
+//! while it waits for a slot, *running*, and *recording* while the store commits its result. Before
+//! it starts, a job is *waiting* if it or an earlier job has to run alone (`solitude.rs`). During a
+//! drain, a ready job is *returning* while the store undoes its start and refunds the attempt.
 //!
 //! A slot is freed when the handler returns, not when the result is recorded, and the executor
 //! grants more credits than it has slots ([`CreditLine`]). Neither commit therefore keeps a slot
 //! idle.
 //!
-//! Starts, completions and credits are sent in batches, at most one of each per turn of the driver
-//! (`outbox.rs`). Under a backlog, completions also wait for the next batch of starts. A crash uses
-//! up an attempt of every job that the store shows as started. So a job without a further attempt
-//! is never started early just to fill a batch, and its completion is never delayed.
+//! Starts, completions and credits are sent in batches, at most one of each per iteration of the
+//! driver (`outbox.rs`). Under a backlog, completions also wait for the next batch of starts. A
+//! crash uses up an attempt of every job that the store shows as started. So a job on its last
+//! attempt is never started early just to fill a batch, and its completion is never delayed.
 //!
 //! Handlers run on several arbiters (`shards.rs`). A handler that does not yield blocks its
 //! arbiter. Jobs that were sent there and have not begun are recalled, and jobs that are stalled
@@ -62,14 +61,14 @@ use crate::peers::Peers;
 use crate::store::attempts::Run;
 use crate::time::{Instant, micros};
 
-/// What an executor is built with.
+/// The settings of an executor.
 #[derive(Clone, Debug, Default)]
 pub struct ExecutorConfig {
-    /// Handlers that run at once. With 0 no job is ever asked for.
+    /// The maximum number of concurrent handlers. With 0, the executor requests no jobs.
     pub slots: usize,
-    /// Arbiters that they run on, at least 1.
+    /// The number of arbiters that run handlers. At least 1.
     pub shards: usize,
-    /// The handlers that can run here, and how the failed attempts of each are repeated.
+    /// The retry policy of each handler that can run on this node.
     pub policies: BTreeMap<HandlerName, RetryPolicy>,
 }
 
@@ -81,16 +80,16 @@ struct Held {
     stolen: bool,
     is_urgent: bool,
     is_limited: bool,
-    /// Whether its completion travels with a claim, which finds the jobs that it has kept waiting.
+    /// Whether the completion is sent together with a claim for the jobs that it unblocks.
     is_handed_over: bool,
-    /// Its credit was given back before it left.
+    /// Whether the job's credit has already been returned.
     is_repaid: bool,
-    /// Somebody has cancelled it.
+    /// Whether the job has been cancelled.
     is_cancelled: bool,
     /// The other node that should run the retry of this failed attempt.
     retry_on: Option<NodeId>,
     chunk: Option<Serial>,
-    /// See [`Left::charged_to`]. A job without it does not count as in hand.
+    /// See [`Left::charged_to`]. If `None`, the job does not count towards `in_hand`.
     charged_to: Option<JobId>,
     seat: Option<Seat>,
     run: Run,
@@ -99,13 +98,13 @@ struct Held {
 
 #[derive(Debug)]
 enum Stage {
-    /// Its start was not asked for yet.
+    /// The job's start has not been requested yet.
     Waiting {
         since: Instant,
     },
     Starting {
         since: Instant,
-        /// The store gave no answer before, and may have started it.
+        /// Whether this retries a failed request, which may have started the job.
         is_again: bool,
     },
     Ready {
@@ -114,9 +113,10 @@ enum Stage {
     Running {
         since: Instant,
         shard: usize,
-        /// Not while its shard is blocked by another.
+        /// Whether the job counts against the slots. It does not while another job blocks its
+        /// shard.
         has_slot: bool,
-        /// The store does not have its claim, and the handler was told to cancel.
+        /// Whether the store no longer has the job's claim, so that the handler was cancelled.
         is_disowned: bool,
     },
     Recording {
@@ -125,18 +125,18 @@ enum Stage {
         /// The store has rejected the original result or error.
         is_replaced: bool,
     },
-    /// Its start is being taken back.
+    /// The job's start is being undone.
     Returning,
 }
 
-/// The rules of one executor.
+/// The executor's state machine.
 #[derive(Debug)]
 pub struct Executor {
     config: ExecutorConfig,
     jobs: BTreeMap<Serial, Held>,
     next_serial: u64,
-    /// Jobs that are not started yet, oldest first. The first is a suspect, waits for one, or is on
-    /// its last attempt. The first job of a chunk stands for all.
+    /// The unstarted jobs, oldest first. The first one is a crash suspect, waits for a suspect, or
+    /// is on its last attempt. A chunk is represented by its first job.
     waiting: VecDeque<Serial>,
     /// When the first waiting job is released, if it is on its last attempt and waits for room.
     deferred_until: Option<Instant>,
@@ -148,24 +148,24 @@ pub struct Executor {
     /// See [`Input::Paused`].
     is_paused: bool,
     peers: Option<Arc<Peers>>,
-    /// May run, and wait for a slot; the oldest first.
+    /// The started jobs that wait for a slot, oldest first.
     ready: VecDeque<Serial>,
     kept: KeptSlots,
     chunks: Chunks,
     residents: Residents,
     shards: Shards,
-    /// As it was told last.
+    /// The blocked kinds of job that were last reported to the dispatcher.
     held_up: HeldUp,
-    /// Jobs that have a slot.
+    /// The number of jobs that hold a slot.
     running: usize,
     /// When a job last got a slot.
     began_at: Instant,
     in_hand: usize,
     credits: CreditLine,
     left: Vec<Left>,
-    /// Starts and ends to be asked for again, and when, the earliest first. Each has the same pause.
+    /// The store requests to retry, and when. The queue is sorted, because the backoff is constant.
     record_again: VecDeque<(Instant, Serial)>,
-    /// Nothing is begun any more, and nobody was told yet that no job is left.
+    /// Whether the executor is draining and starts no more jobs.
     closed: bool,
     idle_awaited: bool,
     effects: VecDeque<Effect>,
@@ -173,7 +173,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// An executor with all its slots free, whose first effect is their credits.
+    /// Creates an executor with all slots free. Its first effect grants their credits.
     pub fn new(config: ExecutorConfig) -> Self {
         let mut executor = Self {
             credits: CreditLine::new(config.slots),
@@ -208,18 +208,19 @@ impl Executor {
         executor
     }
 
-    /// Handlers that may run at once.
+    /// Returns the maximum number of concurrent handlers.
     pub fn slots(&self) -> usize {
         self.config.slots
     }
 
-    /// Jobs that are starting, ready or running: what one that came now would have to wait for. A chunk
-    /// counts as one.
+    /// Returns the number of jobs that are starting, ready or running, and thus ahead of a new job.
+    /// A chunk counts as one.
     pub fn in_hand(&self) -> usize {
         self.in_hand
     }
 
-    /// Of those in hand, the ones without a credit: a blocked shard has stalled them.
+    /// Returns how many of the `in_hand` jobs hold no credit because a blocked shard has stalled
+    /// them.
     pub fn held_up(&self) -> usize {
         let is_in_hand =
             |held: &&Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
@@ -231,13 +232,13 @@ impl Executor {
             - self.residents.len()
     }
 
-    /// Smoothed time that a job holds its slot, in microseconds; 0 while none has. The jobs of a chunk
-    /// share its time.
+    /// Returns the smoothed slot time per job in microseconds, or 0 if no job has run. A chunk's
+    /// time is divided among its jobs.
     pub fn service_us(&self) -> u64 {
         self.credits.job_us()
     }
 
-    /// Credits that were granted, and have not come back with a job that has left.
+    /// Returns the number of credits that were granted and not yet returned.
     pub fn granted(&self) -> usize {
         self.credits.granted()
     }
@@ -295,12 +296,14 @@ impl Executor {
         }
     }
 
-    /// A victim with old knowledge of this node's handlers may offer a job without one.
+    /// Returns `true` if the executor is open and has the job's handler. A victim with stale
+    /// information may have offered a job whose handler is missing.
     fn runs(&self, job: &ClaimedJob) -> bool {
         !self.closed && self.config.policies.contains_key(&job.spec.handler)
     }
 
-    /// Takes in a job. A job outside a chunk is its own bearer.
+    /// Starts tracking a job. `is_bearer` is whether it holds the credit and the slot, as every job
+    /// outside a chunk does.
     fn hold(
         &mut self,
         now: Instant,
@@ -346,7 +349,7 @@ impl Executor {
         serial
     }
 
-    /// Asks for the starts of those whose turn has come.
+    /// Requests the starts of waiting jobs in order, until one has to keep waiting.
     fn start_waiting(&mut self, now: Instant) {
         self.deferred_until = None;
         self.solitude.follow(self.jobs.first_key_value().map(|(serial, _)| *serial));
@@ -381,7 +384,7 @@ impl Executor {
     /// During a pause, or while a suspect runs alone, releases the waiting jobs that peers can run.
     fn review_isolation(&mut self, now: Instant) {
         if self.is_isolating && self.solitude.is_active() && self.waiting.is_empty() {
-            // Ends an isolation whose time is up, although no job is waiting here.
+            // End an exclusive run that has timed out, even though no job is waiting here.
             self.solitude.leaves_room(now, Serial(self.next_serial - 1), &self.shards);
         }
         let starts_none = self.is_paused || self.solitude.is_active();
@@ -398,7 +401,7 @@ impl Executor {
         self.release_waiting(movable);
     }
 
-    /// Gives back waiting jobs, each with the rest of its chunk.
+    /// Releases waiting jobs, each with the rest of its chunk.
     fn release_waiting(&mut self, jobs: impl IntoIterator<Item = Serial>) {
         for first in jobs {
             self.give_back([first].into_iter().chain(self.chunks.followers(first)));
@@ -420,7 +423,7 @@ impl Executor {
         }
     }
 
-    /// The token fences it, so it can be asked for again.
+    /// Queues a job's start for the store. The fencing token makes retries safe.
     fn ask_start(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let is_again = matches!(held.stage, Stage::Starting { .. });
@@ -442,7 +445,8 @@ impl Executor {
                 None => self.make_ready(now, serial),
             }
         } else if may_run || is_again {
-            // A commit whose answer was lost may have started it, and then nobody else would end it.
+            // A commit whose reply was lost may have started the job, and no other node would undo
+            // that.
             self.give_back([serial]);
         } else {
             self.leave(serial, None);
@@ -544,7 +548,7 @@ impl Executor {
     fn rest(&mut self, now: Instant, serial: Serial) {
         let Some(held) = self.jobs.get_mut(&serial) else { return };
         let Stage::Running { since, has_slot, .. } = &mut held.stage else { return };
-        // Resuming does not pass the node's own limits.
+        // A job under a per-node limit cannot be resident, because resuming bypasses those limits.
         let is_granted = *has_slot
             && !(held.is_limited || self.closed || self.solitude.is_active())
             && self.residents.has_room_for(&held.job, self.config.slots);
@@ -573,7 +577,8 @@ impl Executor {
         self.effects.push_back(Effect::Slot { serial, is_granted: true });
     }
 
-    /// Takes a job out of its chunk, if it has one. Another job of the chunk takes over what it bore.
+    /// Removes a job from its chunk, if it has one. If the job held the chunk's credit and slot,
+    /// another job inherits them.
     fn leave_chunk(&mut self, serial: Serial) -> Option<()> {
         let chunk = self.jobs.get_mut(&serial)?.chunk.take()?;
         let heir = self.chunks.remove(chunk, serial)?;
@@ -582,7 +587,7 @@ impl Executor {
         Some(())
     }
 
-    /// A handler has left its slot; without an end, because its lease ran out.
+    /// Frees the slot of a handler that has stopped. `end` is `None` if the lease expired.
     fn left_slot(&mut self, now: Instant, serial: Serial, mut end: Option<AttemptEnd>) {
         self.leave_chunk(serial);
         if let Some(AttemptEnd::Led { followers, .. }) = &mut end {
@@ -606,7 +611,7 @@ impl Executor {
         );
         let has_result = is_recorded || matches!(end, Some(AttemptEnd::Succeeded(_)));
         let disposition = match end {
-            // It may have failed because it was told to leave off. A result is kept.
+            // A failure may be due to the cancellation, but a successful result is kept.
             _ if held.is_cancelled && !has_result => Disposition::Cancelled,
             _ if is_disowned && !has_result => {
                 spec.cut_off("aborted because its node had lost the claim".to_owned(), LAPSE_PAUSE)
@@ -615,7 +620,7 @@ impl Executor {
                 let of_handler = self.config.policies.get(&spec.handler).copied();
                 held.job.disposition(of_handler.unwrap_or_default(), end)
             }
-            // Unless another node has the job by now.
+            // The store ignores this if another node already owns the job.
             None => {
                 spec.cut_off("aborted because its node's lease expired".to_owned(), LAPSE_PAUSE)
             }
@@ -755,7 +760,8 @@ impl Executor {
 
     // Blocked arbiters.
 
-    /// The handler of `serial` does not await. What stands still beside it makes room for others.
+    /// Records that the handler of `serial` blocks its shard, and frees the slots of the jobs
+    /// stalled there.
     fn blocked(&mut self, now: Instant, shard: usize, serial: Serial) {
         let Some(blocks) = self.jobs.get(&serial) else { return };
         let is_there = matches!(blocks.stage, Stage::Running { shard: of, .. } if of == shard);
@@ -763,7 +769,7 @@ impl Executor {
             return;
         }
         if self.shards.block(shard, blocks.job.spec.clone()) {
-            // Before the credits that come back.
+            // Report the blocked kinds before the freed credits.
             self.tell_held_up();
             self.make_room_beside(shard, serial);
         }
@@ -779,13 +785,13 @@ impl Executor {
         }
     }
 
-    /// What has not begun on the shard is recalled, and what has does not count, but for the job that
-    /// blocks it.
+    /// Frees the slots and credits of all jobs on a blocked shard except the blocker, and recalls
+    /// those that have not been polled yet.
     fn make_room_beside(&mut self, shard: usize, serial: Serial) {
         let chunk = self.jobs.get(&serial).and_then(|held| held.chunk);
         let serial = chunk.and_then(|chunk| self.chunks.bearer(chunk)).unwrap_or(serial);
         let mut repaid = 0;
-        // The last one first: each comes back to the head of those that wait.
+        // Iterate in reverse, because each recalled job goes to the front of the ready queue.
         for (other, held) in self.jobs.iter_mut().rev() {
             let Stage::Running { shard: of, has_slot, .. } = &mut held.stage else { continue };
             if *other == serial || *of != shard || !std::mem::replace(has_slot, false) {
@@ -798,8 +804,8 @@ impl Executor {
         self.take_back_credits(repaid);
     }
 
-    /// Jobs that wait for a blocked shard are the store's again. Here they would hold credits that others
-    /// could use the free slots by, as many as their tenant has jobs.
+    /// Releases the ready jobs that wait for a blocked shard. They would otherwise hold the credits
+    /// that other jobs need to use the free slots.
     fn give_back_held_up(&mut self) {
         if self.running >= self.config.slots || !self.shards.is_any_free() {
             return;
@@ -847,7 +853,7 @@ impl Executor {
 
     // Undoing the starts of jobs that will not run here.
 
-    /// Until when the first of those that were started ahead has a slot; `None` while there are free ones.
+    /// Returns the deadline for the oldest ready job to get a slot, or `None` while slots are free.
     fn ahead_until(&self) -> Option<Instant> {
         if self.running < self.config.slots {
             return None;
@@ -862,12 +868,12 @@ impl Executor {
         Some(since.min()? + self.credits.ahead_wait())
     }
 
-    /// Returns when the running jobs will have shown that the estimate of their duration is too short.
-    /// Thieves rely on it, and would leave the queued jobs behind them.
+    /// Returns when the running jobs will have proved the duration estimate too short. Thieves rely
+    /// on the estimate, and would otherwise not steal the jobs queued behind them.
     fn outlasted_at(&self) -> Option<Instant> {
         let is_short = (1..micros(STARTED_AHEAD_WAIT) / 2).contains(&self.credits.service_us());
-        // If other jobs wait here, their own deadlines show it. Free slots prove nothing, because a
-        // per-node limit may keep the queued jobs out of them.
+        // If jobs are waiting here, their own deadlines correct the estimate. Free slots prove
+        // nothing, because a per-node limit may keep queued jobs out of them.
         let are_all_running = self.running > 0 && self.in_hand == self.running;
         (is_short && are_all_running).then(|| self.began_at + STARTED_AHEAD_WAIT)
     }
@@ -880,7 +886,8 @@ impl Executor {
         }
     }
 
-    /// What has waited for a slot for too long is given back, and what runs tells how long jobs take now.
+    /// Releases the jobs that have waited too long for a slot, and updates the duration estimate
+    /// from the running jobs.
     fn give_back_late(&mut self, now: Instant) {
         if self.ahead_until().is_none_or(|until| now < until) {
             return;
@@ -939,7 +946,7 @@ impl Executor {
 
     // Cancellation.
 
-    /// Somebody has cancelled the jobs of these claims: what has not begun never will, and what runs is told.
+    /// Cancels the jobs of these claims. Running handlers are notified, and the others never start.
     fn cancel(&mut self, claims: &[Claim]) {
         let is_new = |held: &Held| !held.is_cancelled && claims.contains(&held.job.claim());
         let cancelled = self.jobs.iter().filter(|(_, held)| is_new(held));
@@ -952,7 +959,7 @@ impl Executor {
                     self.ready.retain(|ready| *ready != serial);
                     self.give_back([serial]);
                 }
-                // It has not begun, or has ended.
+                // The handler has not started, or has already returned.
                 Stage::Waiting { .. }
                 | Stage::Starting { .. }
                 | Stage::Recording { .. }
@@ -973,7 +980,8 @@ impl Executor {
         }
     }
 
-    /// Ends that wait to be recorded stay: the token fences them, no lease does.
+    /// Aborts all unfinished jobs. Pending completions are kept, because their fencing tokens
+    /// protect them without a lease.
     fn cancel_all(&mut self) {
         let unfinished =
             |held: &Held| !matches!(held.stage, Stage::Recording { .. } | Stage::Returning);
@@ -995,7 +1003,8 @@ impl Executor {
 
     // Bookkeeping for jobs that have left.
 
-    /// Takes a job out of hand, after it held a slot for `ran` or without having run.
+    /// Returns a job's credit and reports it to the dispatcher as having left. `ran` is its slot
+    /// time, or `None` if it never ran.
     fn leave(&mut self, serial: Serial, ran: Option<Duration>) {
         if self.residents.remove(serial) {
             return;
@@ -1021,7 +1030,7 @@ impl Executor {
         }
     }
 
-    /// `jobs` have left: as many credits can be granted again, or more, or fewer.
+    /// Takes back the credits of `jobs` jobs. The next flush decides how many to grant again.
     fn take_back_credits(&mut self, jobs: usize) {
         self.credits.give_back(jobs);
         self.request_flush();

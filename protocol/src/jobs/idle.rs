@@ -50,7 +50,8 @@ impl IdleWatch {
     pub fn observe(&mut self, reading: &Reading) -> bool {
         let Reading { leases, upcoming, has_claims, activity } = reading;
         let doubted = self.doubted.get_or_insert_with(|| leases.clone());
-        // The interrupted jobs of a lease are due only after a pause, which further readings bridge.
+        // The interrupted jobs of an ended lease become due only after a delay, so take extra
+        // readings.
         let has_lease_ended = doubted.keys().any(|owner| !leases.contains_key(owner));
         doubted.retain(|owner, renewals| leases.get(owner).copied() == Some(*renewals));
         let is_busy = std::mem::replace(&mut self.activity, *activity) != *activity

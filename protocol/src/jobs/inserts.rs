@@ -20,22 +20,22 @@ use crate::limits::{
     INSERT_BYTES_MAX, INSERTS_KEPT, INSERTS_MAX, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX,
 };
 
-/// The jobs that were admitted, and that the store has not answered for.
+/// Counts the admitted jobs whose inserts are in flight.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inserts {
     total: usize,
-    /// Of their arguments.
+    /// The total size of the jobs' arguments.
     bytes: usize,
     by_tenant: BTreeMap<Tenant, usize>,
 }
 
 impl Inserts {
-    /// All of them.
+    /// Returns the number of jobs in flight.
     pub(super) fn total(&self) -> usize {
         self.total
     }
 
-    /// Whether there is room for `jobs` more, whosever they are.
+    /// Returns `true` if the total limit allows `jobs` more jobs.
     pub(super) fn has_room(&self, jobs: usize) -> bool {
         self.total + jobs <= INSERTS_TOTAL_MAX
     }
@@ -45,7 +45,7 @@ impl Inserts {
         self.total == 0 || self.bytes + bytes <= INSERT_BYTES_MAX
     }
 
-    /// How many the tenant has in flight, if with `jobs` more its share would be too large.
+    /// Returns the tenant's number of jobs in flight, if `jobs` more would exceed its share.
     pub(super) fn excess(&self, tenant: &Tenant, jobs: usize) -> Option<usize> {
         let own = self.by_tenant.get(tenant).copied().unwrap_or(0);
         let room = if own == 0 { INSERTS_TOTAL_MAX - INSERTS_KEPT } else { INSERTS_MAX };
@@ -77,7 +77,7 @@ impl Inserts {
 mod tests {
     use super::*;
 
-    /// Sends one job at a time until it has to wait; returns how many went.
+    /// Admits one job at a time until the tenant is refused, and returns the number admitted.
     fn flood(it: &mut Inserts, tenant: &Tenant) -> usize {
         let mut sent = 0;
         while it.has_room(1) && it.excess(tenant, 1).is_none() {

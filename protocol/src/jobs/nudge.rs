@@ -8,12 +8,12 @@ use crate::id::{JobId, NodeId, Tenant};
 use crate::time::micros;
 use crate::wire::datagram::Body;
 
-/// The store has jobs for a node, of this priority at most, now or in a while.
+/// A wake-up that says the store has jobs for a node, now or after a delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nudge {
     /// The highest priority of these jobs.
     pub priority: i16,
-    /// How long it is until the first of them is due.
+    /// The time until the first job is due.
     pub due_in: Duration,
 }
 
@@ -21,23 +21,23 @@ impl Nudge {
     /// The nudge that wakes a node: the store may have due jobs, of unknown priority.
     pub const WAKE: Self = Self { priority: i16::MIN, due_in: Duration::ZERO };
 
-    /// A job of this priority is due.
+    /// Creates a nudge for a job that is due now.
     pub fn now(priority: i16) -> Self {
         Self { priority, due_in: Duration::ZERO }
     }
 
-    /// What a peer said.
+    /// Creates a nudge from the fields of a peer's datagram.
     pub fn of_peer(priority: i16, due_in_ms: u32) -> Self {
         Self { priority, due_in: Duration::from_millis(u64::from(due_in_ms)) }
     }
 
-    /// What a peer is told.
+    /// Converts the nudge into a datagram body.
     pub fn to_peer(self) -> Body {
         let due_in_ms = u32::try_from(micros(self.due_in).div_ceil(1_000)).unwrap_or(u32::MAX);
         Body::Nudge { priority: self.priority, due_in_ms }
     }
 
-    /// One nudge for the causes of both.
+    /// Merges two nudges, keeping the higher priority and the earlier due time.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let (priority, due_in) = (self.priority.max(other.priority), self.due_in.min(other.due_in));
@@ -67,7 +67,8 @@ pub enum Notice {
     Listening(bool),
     /// Another process has sent a hint through the store.
     Hint(NodeId, Hint),
-    /// A process that is no node has stored a due message for this actor, with this node as its affinity.
+    /// A process other than a node has stored a due message for this actor, with this node as its
+    /// affinity.
     Message {
         /// The actor's tenant.
         tenant: Tenant,

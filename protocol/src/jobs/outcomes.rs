@@ -2,7 +2,7 @@
 //!
 //! When a job finishes on this node, the node that accepted it is notified. Successful outcomes are
 //! also cached for a while. Other outcomes are always read from the store, because the job may have
-//! been replayed since.
+//! been retried manually since.
 //!
 //! Jobs that finish on other nodes are looked up in the store: when a caller starts waiting, when a
 //! hint names the job, and periodically in case a hint was lost. A hint only triggers a lookup. The
@@ -39,11 +39,11 @@ use crate::machine::Machine;
 use crate::store::{Cancelled, JobRow, StoreResult};
 use crate::time::Instant;
 
-/// A caller that waits for an outcome, by a number that its carrier gives and never uses again.
+/// Identifies a caller that waits for an outcome. The driver assigns the ids and never reuses them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 
-/// What [`Outcomes`] is told.
+/// An input to [`Outcomes`].
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A caller waits for a job's outcome.
@@ -66,83 +66,84 @@ pub enum Input {
         waiter: WaiterId,
         /// The job.
         job: JobId,
-        /// The job's handler, whose recent jobs decide when it is looked up.
+        /// The job's handler. The durations of its recent jobs determine when this job is looked
+        /// up.
         handler: &'static str,
     },
-    /// The answer to [`Effect::FindAbandoned`]: the callers that wait no longer.
+    /// The answer to [`Effect::FindAbandoned`]: the callers that have stopped waiting.
     Abandoned(HashSet<WaiterId>),
-    /// A job has ended here for good, and its end is in the store.
+    /// A job has finished on this node, and its final outcome is stored.
     Ended {
         /// The job.
         job: JobId,
-        /// The node that accepted it.
+        /// The node that accepted the job.
         origin: NodeId,
-        /// Its outcome.
+        /// The job's outcome.
         recorded: Recorded,
     },
-    /// Somebody here has cancelled jobs, and the store has said what came of it.
+    /// The store's reply to a cancellation that was requested on this node.
     Cancelled(Cancelled),
-    /// Another node says that these jobs have ended there.
+    /// Another node reports that it has finished these jobs.
     EndedElsewhere(Vec<JobId>),
     /// Another process awaits these jobs.
     Watched(NodeId, Vec<JobId>),
     /// The answer to [`Effect::LookUp`].
     LookedUp {
-        /// As asked.
+        /// The jobs that were looked up.
         asked: Vec<JobId>,
-        /// What the store said; it leaves out the jobs that it does not have.
+        /// The store's reply, which omits unknown jobs.
         answer: StoreResult<Vec<JobRow>>,
     },
 }
 
-/// What [`Outcomes`] asks for.
+/// An action that [`Outcomes`] requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Answer a caller, who waits no longer.
+    /// Reply to a caller, which ends its wait.
     Answer {
         /// The caller.
         waiter: WaiterId,
-        /// What is to be said.
+        /// The reply.
         answer: Answer,
     },
     /// Look these jobs up in the store; [`Input::LookedUp`] is the answer. One is in flight at a time.
     LookUp {
-        /// At most [`LOOKUP_JOBS_MAX`](crate::limits::LOOKUP_JOBS_MAX).
+        /// The jobs, at most [`LOOKUP_JOBS_MAX`](crate::limits::LOOKUP_JOBS_MAX).
         jobs: Vec<JobId>,
     },
-    /// Tell a node that jobs which it accepted have ended.
+    /// Notify the node that accepted these jobs that they have finished.
     Tell {
         /// The node.
         node: NodeId,
-        /// At most [`FINISHED_IDS_MAX`].
+        /// The jobs, at most [`FINISHED_IDS_MAX`].
         jobs: Vec<JobId>,
     },
-    /// Tell a node that a job which it runs was cancelled. It may be this one.
+    /// Notify a node, possibly this one, that one of its running jobs was cancelled.
     TellCancelled {
         /// The node.
         node: NodeId,
     },
     /// Send a hint through the store, to one process or to all nodes.
     Relay(Option<NodeId>, Hint),
-    /// Find the callers that have given up; [`Input::Abandoned`] is the answer, and is due at once.
+    /// Find the callers that have stopped waiting, and reply immediately with [`Input::Abandoned`].
     FindAbandoned,
 }
 
-/// What a caller is told.
+/// The reply to a caller that awaits an outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The job's outcome.
     Outcome(Recorded),
     /// The store has no such job.
     NoSuchJob(JobId),
-    /// [`AWAITS_MAX`] callers wait already.
+    /// [`AWAITS_MAX`] callers are already waiting.
     Busy,
 }
 
-/// The outcomes that one process knows of, or has to find out.
+/// The state machine that delivers job outcomes to the callers in one process.
 #[derive(Debug)]
 pub struct Outcomes {
-    /// The node and its next poll; nothing in a process that has no jobs.
+    /// The node's id and next poll time. `None` in a process without jobs.
     node: Option<Node>,
     waiting: HashMap<JobId, Vec<WaiterId>>,
     waiting_count: usize,
@@ -177,18 +178,19 @@ struct Node {
 }
 
 impl Outcomes {
-    /// The outcomes at node `me`, for which nobody waits yet.
+    /// Creates the state machine for the node `me`.
     pub fn new(me: NodeId, now: Instant) -> Self {
         let node = Some(Node { me, next_poll: now + OUTCOME_POLL });
         Self { node, ..Self::without_jobs() }
     }
 
-    /// The outcomes in a process that is no member. It receives no datagrams, and so polls sooner.
+    /// Creates the state machine for a process that is not a member. It receives no datagrams, and
+    /// so polls sooner.
     pub fn without_hints(me: NodeId, now: Instant) -> Self {
         Self { has_hints: false, ..Self::new(me, now) }
     }
 
-    /// Of a process that has no jobs, and no store to look them up in.
+    /// Creates the state machine for a process that has no jobs and no store.
     pub fn without_jobs() -> Self {
         Self {
             node: None,
@@ -234,7 +236,8 @@ impl Outcomes {
         }
     }
 
-    /// A short job can finish before its watch arrives. One that did not succeed may also run again.
+    /// Registers a watch, and replies at once for jobs that finished before it arrived. Jobs that
+    /// did not succeed stay watched, because they may run again.
     fn watched(&mut self, now: Instant, watcher: NodeId, mut jobs: Vec<JobId>) {
         for job in jobs.iter().filter(|job| self.recent.get(**job).is_none()) {
             self.watchers.add(now, *job, &watcher);
@@ -343,7 +346,8 @@ impl Outcomes {
         self.look_up();
     }
 
-    /// The nodes that run what was cancelled would hear of it at their next renewal; told, they renew now.
+    /// Handles a cancellation. Notifies the nodes that run the jobs, so that they learn of it
+    /// before their next regular renewal.
     fn cancelled(&mut self, Cancelled { ended, running }: Cancelled) {
         ended.iter().for_each(|job| self.notify_watchers(*job));
         self.may_have_ended(ended);
@@ -357,7 +361,7 @@ impl Outcomes {
         self.recent.insert(now, job, recorded);
     }
 
-    /// Answers all who wait for `job`.
+    /// Replies to every caller that waits for `job`.
     fn answer(&mut self, job: JobId, answer: &Answer) {
         for waiter in self.waiting.remove(&job).unwrap_or_default() {
             self.waiting_count -= 1;
@@ -366,8 +370,8 @@ impl Outcomes {
         }
     }
 
-    /// Answers those who waited for `job` when the lookup was sent. A later caller may have
-    /// enqueued or replayed the job since it was read, and so waits for the next lookup.
+    /// Replies to the callers that were waiting for `job` when the lookup was sent. A later caller
+    /// may have enqueued or retried the job since it was read, and so waits for the next lookup.
     fn answer_earlier(&mut self, job: JobId, answer: &Answer) {
         let Some(waiters) = self.waiting.get_mut(&job) else { return };
         let late: Vec<_> = waiters.extract_if(.., |waiter| self.late.contains(waiter)).collect();
@@ -380,7 +384,7 @@ impl Outcomes {
     fn looked_up(&mut self, now: Instant, asked: Vec<JobId>, answer: StoreResult<Vec<JobRow>>) {
         self.looking = false;
         let waiting_before = self.waiting_count;
-        // Those that a failed look-up asked for are asked for again in their next turn.
+        // After a failed lookup, the periodic rotation looks the jobs up again.
         if let Ok(rows) = answer {
             let mut rows: HashMap<JobId, JobRow> =
                 rows.into_iter().map(|row| (row.id, row)).collect();

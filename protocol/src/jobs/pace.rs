@@ -7,7 +7,7 @@ use crate::time::micros;
 /// How many jobs a node needs in advance to keep its slots busy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// The jobs that run at once.
+    /// The maximum number of concurrent jobs.
     pub slots: usize,
     /// The minimum capacity of the deque. It exceeds the configured one only if jobs are short.
     pub capacity: usize,
@@ -18,7 +18,7 @@ pub struct Pace {
     /// The credits that were granted only to fill a batch. An insert or a claim must not use them
     /// to start jobs, because the executor decides which jobs may be started that early.
     pub spare_credits: usize,
-    /// The smoothed time that a job holds its slot, or 0 while none has.
+    /// The smoothed slot time per job, or 0 if no job has run.
     pub service_us: u64,
     /// Whether the executor starts jobs in batches, because there is a backlog.
     pub is_batching: bool,

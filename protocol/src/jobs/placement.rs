@@ -20,38 +20,38 @@ use crate::jobs::runners::Runners;
 use crate::limits::{ARGUMENT_BYTES_MAX, INSERTS_MAX, KEY_BYTES_MAX, PREREQUISITES_MAX};
 use crate::membership::hash_ring::{HashRing, VIRTUAL_NODES};
 
-/// Where the handler of a name runs.
+/// Where a handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunsAt {
     /// On this node.
     Here,
-    /// On other nodes of the mesh alone.
+    /// Only on other nodes.
     Elsewhere,
 }
 
 /// The handlers that jobs may name.
 pub type KnownHandlers = BTreeMap<HandlerName, RunsAt>;
 
-/// Why jobs are not admitted. Nothing of them is kept.
+/// The reason for rejecting a batch. None of its jobs is stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The node accepts nothing any more.
+    /// The node is shutting down.
     #[error("the node is shutting down and no longer accepts jobs")]
     Closed,
-    /// A batch of this number of jobs, more than [`INSERTS_MAX`].
+    /// The batch has this many jobs, which exceeds [`INSERTS_MAX`].
     #[error("the batch has {0} jobs, but at most {INSERTS_MAX} are allowed")]
     BatchTooLarge(usize),
-    /// Jobs that wait for this number of others, more than [`PREREQUISITES_MAX`].
+    /// The batch has this many prerequisites, which exceeds [`PREREQUISITES_MAX`].
     #[error("the batch has {0} prerequisites, but at most {PREREQUISITES_MAX} are allowed")]
     TooManyPrerequisites(usize),
-    /// This number of jobs waits for the store, and with the batch there would be more than
+    /// This many jobs are waiting to be stored, and the batch would exceed
     /// [`INSERTS_TOTAL_MAX`](crate::limits::INSERTS_TOTAL_MAX).
     #[error(
         "the node is busy: {0} jobs are already waiting to be stored, and adding these would \
          exceed the limit; try again later"
     )]
     Busy(usize),
-    /// With the batch, one tenant's share of the jobs that wait for the store would be too large.
+    /// The batch would exceed a tenant's share of the inserts in flight.
     #[error(
         "tenant `{tenant}` already has {waiting} jobs waiting to be stored, and adding these \
          would exceed its share; try again later"
@@ -59,10 +59,10 @@ pub enum Refusal {
     TenantBusy {
         /// The tenant.
         tenant: Tenant,
-        /// How many of its jobs wait for the store.
+        /// The number of the tenant's jobs that are waiting to be stored.
         waiting: usize,
     },
-    /// The jobs of a tenant wait for longer than its options allow before they begin.
+    /// A tenant's queueing delay exceeds its `wait_max`.
     #[error(
         "new jobs are rejected because jobs of tenant `{tenant}` wait {waited:?} before they \
          start, which exceeds the tenant's wait_max setting"
@@ -70,16 +70,16 @@ pub enum Refusal {
     Overloaded {
         /// The tenant.
         tenant: Tenant,
-        /// How long the last one that began had waited.
+        /// The queueing delay of the tenant's most recently started job.
         waited: Duration,
     },
-    /// A job names a handler that this node was not told of.
+    /// A job names a handler that is not registered on this node.
     #[error("no handler `{0}` is registered")]
     UnknownHandler(HandlerName),
-    /// A job is to have no attempt, so it could not end.
+    /// A job's `max_attempts` is 0, so it could never finish.
     #[error("max_attempts is 0, must be at least 1")]
     NoAttempts,
-    /// An attempt of a job is to have no time.
+    /// A job's timeout is zero.
     #[error("timeout is too short, must be at least 1 ms")]
     NoTime,
     /// A job's arguments have this number of bytes, more than [`ARGUMENT_BYTES_MAX`].
@@ -97,19 +97,20 @@ pub struct Placement {
     handlers: KnownHandlers,
     /// The handlers of this node's durable actors.
     hosted: BTreeSet<HandlerName>,
-    /// The tenants whose messages to those actors wait too long, each with that time.
+    /// The tenants whose messages to durable actors wait too long, each with its current delay.
     late_messages: BTreeMap<Tenant, Duration>,
     ring: Arc<HashRing>,
     runners: Runners,
     rng: fastrand::Rng,
     inserts: Inserts,
-    /// This node begins nothing more.
+    /// Whether this node is shutting down and starts no more jobs.
     is_leaving: bool,
 }
 
 impl Placement {
-    /// The placement of node `me`, which runs the handlers `here` and accepts jobs of `handlers`; alone
-    /// until it is told of others. `seed` decides which members get the jobs that it cannot run.
+    /// Creates the placement of node `me`, which runs the handlers `here` and accepts jobs of
+    /// `handlers`. It knows no peers yet. `seed` decides which members get the jobs that this node
+    /// cannot run.
     pub fn new(me: NodeId, here: HandlerSet, handlers: KnownHandlers, seed: u64) -> Self {
         Self {
             ring: Arc::new(HashRing::new(VIRTUAL_NODES)),
@@ -124,7 +125,7 @@ impl Placement {
         }
     }
 
-    /// This node begins nothing more: from now on jobs are for others, where any can run them.
+    /// Marks this node as leaving. New jobs are then placed on other nodes, if any can run them.
     pub fn leave(&mut self) {
         self.is_leaving = true;
     }
@@ -145,33 +146,33 @@ impl Placement {
             && (self.hosted.contains(&job.handler) || !self.runners.here().contains(&job.handler))
     }
 
-    /// The hash ring of the moment.
+    /// Sets the current hash ring.
     pub fn set_ring(&mut self, ring: Arc<HashRing>) {
         self.ring = ring;
     }
 
-    /// Who runs what.
+    /// Returns the table of each member's handlers.
     pub fn runners(&self) -> &Runners {
         &self.runners
     }
 
-    /// Who runs what, to be told more.
+    /// Returns the table of each member's handlers, for updating.
     pub fn runners_mut(&mut self) -> &mut Runners {
         &mut self.runners
     }
 
-    /// Jobs that were admitted, and that the store has not answered for.
+    /// Returns the number of admitted jobs whose inserts are in flight.
     pub fn in_flight(&self) -> usize {
         self.inserts.total()
     }
 
-    /// Admits all of `jobs` or none. Their specs are made after their number is found to be
-    /// admissible. `overload` says how long the jobs of a tenant wait, if that is too long.
+    /// Admits all of `jobs` or none. The iterator is consumed only if its length is acceptable.
+    /// `overload` returns a tenant's queueing delay if that is too long.
     ///
     /// # Errors
     ///
-    /// The first cause found: the number of jobs, then of each job its handler, arguments, key and attempts,
-    /// then of each tenant its overload and its share.
+    /// Returns the first refusal found. The batch size is checked first, then each job's handler,
+    /// arguments, key and attempts, and then each tenant's overload and share.
     pub fn admit(
         &mut self,
         jobs: impl ExactSizeIterator<Item = JobSpec>,
@@ -224,12 +225,12 @@ impl Placement {
         check_job(job)
     }
 
-    /// The store has answered for an admitted job, or never will.
+    /// Records that the insert of an admitted job has completed or was abandoned.
     pub fn answered(&mut self, job: &JobSpec) {
         self.inserts.end(&job.tenant, bytes(job));
     }
 
-    /// The node that a job which is accepted here is for.
+    /// Chooses the preferred node for a job that this node accepts.
     pub fn place(&mut self, job: &JobSpec) -> NodeId {
         if let Some(owner) = self.owner_of(job) {
             return owner.clone();
@@ -241,12 +242,13 @@ impl Placement {
         self.rng.choice(others).unwrap_or(&self.me).clone()
     }
 
-    /// Whether the job's key, or without one its acceptance, places it on this node.
+    /// Returns `true` if this node owns the job's key or, if there is no key, accepted the job.
     pub fn owns(&self, job: &JobSpec) -> bool {
         self.owner_of(job) == Some(&self.me)
     }
 
-    /// `None` when no node that the job belongs to can run it.
+    /// Returns the owner of the job's key, or the accepting node if there is no key. Returns `None`
+    /// if no such node can run the job.
     fn owner_of<'a>(&'a self, job: &'a JobSpec) -> Option<&'a NodeId> {
         let stays = |node: &NodeId| !self.is_leaving || *node != self.me;
         let runs = |node: &NodeId| stays(node) && self.runners.runs(node, job);
@@ -274,7 +276,7 @@ pub fn check_job(job: JobSpec) -> Result<JobSpec, Refusal> {
     }
 }
 
-/// What a job takes while it waits for the store, without what all have.
+/// Returns the size of a job's arguments and prerequisites.
 fn bytes(job: &JobSpec) -> usize {
     job.arguments.len() + size_of_val(job.terms.prerequisites())
 }
@@ -286,7 +288,8 @@ mod tests {
     use crate::jobs::deque::fixtures::{at_ms, handler, handlers, node, spec};
     use crate::limits::{INSERTS_KEPT, INSERTS_SHARE_MIN, INSERTS_TOTAL_MAX};
 
-    /// Of node "a", which runs "digest", and knows that "archive" runs elsewhere.
+    /// Creates the placement of node "a", which runs "digest" and knows that "archive" runs
+    /// elsewhere.
     fn placement(seed: u64) -> Placement {
         let known = [("digest", RunsAt::Here), ("archive", RunsAt::Elsewhere)];
         let known = known.map(|(name, at)| (handler(name), at));
@@ -398,7 +401,7 @@ mod tests {
         }
     }
 
-    /// Nobody's jobs wait for too long.
+    /// An overload check that never reports overload.
     fn calm(_: &Tenant) -> Option<Duration> {
         None
     }

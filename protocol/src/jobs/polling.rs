@@ -1,13 +1,15 @@
 //! Decides when a node asks the store for jobs.
 //!
-//! The `Poller` knows only what the node has heard of the store. It holds no permits and no jobs:
-//! the dispatcher asks it whether a claim is due, and sizes the claim itself.
+//! The `Poller` knows only the notifications and replies that the node has received about the
+//! store. It holds no deque space and no jobs: the dispatcher asks it whether a claim is due, and
+//! sizes the claim itself.
 //!
 //! The store counts as empty from a short claim until one of these happens:
 //!
 //! - A nudge reports that the store has jobs, or will have at a given time.
-//! - The poll timer fires, which covers lost nudges. A node without room only *looks* at what the
-//!   store holds, so that an urgent job or another tenant does not wait behind its full deque.
+//! - The poll timer fires, which covers lost nudges. A node without room sends only a read-only
+//!   *due check* (`NextDue`), so that an urgent job or another tenant does not wait behind its full
+//!   deque.
 //!
 //! Only a group's poller polls at the configured interval ([`Roles`]). A node wakes its group
 //! (`wakes.rs`) when the store may hold jobs that it does not take itself: its claim came back full,
@@ -39,15 +41,15 @@ use crate::limits::{
 use crate::store::Upcoming;
 use crate::time::Instant;
 
-/// The number of polls for which the answer to a look is trusted. Jobs that are scheduled in the
-/// meantime cause a nudge.
+/// The number of polls for which the result of a due check is cached. Jobs that are scheduled in
+/// the meantime cause a nudge.
 const LOOKS_KEPT: u32 = 10;
 
 /// The settings of polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PollConfig {
-    /// The time between the polls of a group's poller, before jitter. A shorter interval finds jobs
-    /// sooner whose nudge was lost, and costs more queries.
+    /// The time between the polls of a group's poller, before jitter. A shorter interval recovers
+    /// sooner from a lost nudge, and costs more queries.
     pub poll_interval: Duration,
     /// The protocol period, of which up to half is added as jitter.
     pub protocol_period: Duration,
@@ -59,15 +61,15 @@ impl Default for PollConfig {
     }
 }
 
-/// Returns a node's own addition to its poll interval, so that nodes that went idle together do not
-/// poll together. It is below half of `period`.
+/// Returns the jitter that a node adds to its poll interval, so that nodes that went idle together
+/// do not poll together. It is below half of `period`.
 pub fn poll_jitter(id: &NodeId, period: Duration) -> Duration {
     let half_ms = u64::try_from(period.as_millis() / 2).unwrap_or(u64::MAX);
     let jitter_ms = xxh3_64(id.as_str().as_bytes()).checked_rem(half_ms);
     Duration::from_millis(jitter_ms.unwrap_or(0))
 }
 
-/// What a node has heard of the store since its last claim.
+/// The reasons for a claim that have accumulated since the last one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct News {
     /// The highest priority that was reported. Queued jobs below it make room.
@@ -81,32 +83,32 @@ pub(crate) struct News {
 /// How a claim that has succeeded compares with its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fill {
-    /// It got fewer jobs than it asked for.
+    /// The claim got fewer jobs than requested.
     Short,
-    /// It got all of a small share, which is no sign of a backlog yet.
+    /// The claim was filled, but was too small to indicate a backlog.
     Share,
-    /// It got all that it asked for.
+    /// The claim got as many jobs as requested.
     Full,
 }
 
-/// The state of a node's looks into the store.
+/// The state of a node's due checks.
 #[derive(Clone, Copy, Debug, Default)]
 struct Looks {
-    /// When the store last answered a claim, or a look was sent.
+    /// When the store last answered a claim, or a check was sent.
     checked_at: Option<Instant>,
-    /// Whether to look ahead of the poll interval.
+    /// Whether to check without waiting for the poll interval.
     is_due: bool,
-    /// Until when nothing more becomes due in the store, as far as it has said.
+    /// The time until which no further job becomes due, according to the last check.
     quiet_until: Instant,
-    /// Whether no delayed job has been reported since the last look was sent.
+    /// Whether no delayed job has been reported since the last check was sent.
     is_fresh: bool,
-    /// Whether the last look was a poll, and not the sequel to a short claim.
+    /// Whether the last check was a poll, rather than a follow-up to a short claim.
     is_poll: bool,
-    /// Whether the last claim did not bring the priority that room was made for.
+    /// Whether the last claim returned no job of the priority that it made room for.
     has_missed: bool,
 }
 
-/// The timing of a node's claims and looks.
+/// Schedules a node's claims and due checks.
 #[derive(Debug, Default)]
 pub(crate) struct Poller {
     /// The poll interval with this node's jitter.
@@ -123,13 +125,13 @@ pub(crate) struct Poller {
     was_full: bool,
     /// When to claim, if nothing happens before.
     claim_at: Option<Instant>,
-    /// Whether the node has no room for jobs, so that it looks instead of claiming.
+    /// Whether the node has no room for jobs, so that it sends due checks instead of claims.
     is_content: bool,
     looks: Looks,
     failures: u32,
     /// Until when no claim is sent, because the last one failed or the peers go first.
     blocked_until: Instant,
-    /// When the last retry is due that this node has moved to a peer.
+    /// The latest due time of the retries that this node has moved to peers.
     retries_until: Instant,
 }
 
@@ -140,15 +142,16 @@ impl Poller {
         Self { interval, claim_at: Some(Instant::ZERO), ..Self::default() }
     }
 
-    // What the node hears of the store.
+    // Notifications about the store.
 
-    /// The node has a new lease, so the store is available and has requeued its earlier jobs.
+    /// Resets the backoff and the cached state after a new lease, because the store is available
+    /// and has requeued this node's earlier jobs.
     pub(crate) fn restart(&mut self) {
         (self.failures, self.blocked_until, self.empty) = (0, Instant::ZERO, None);
         self.forget_look();
     }
 
-    /// The store may have jobs again, which no other member needs to hear of.
+    /// Records that the store may have jobs again, without waking other members.
     pub(crate) fn changed(&mut self, priority: Option<i16>) -> &mut News {
         let news = self.news.get_or_insert_default();
         news.priority = news.priority.max(priority);
@@ -164,7 +167,7 @@ impl Poller {
         }
     }
 
-    /// The store has a job, or will have one.
+    /// Records that the store has a job, now or after a delay.
     pub(crate) fn reported(&mut self, now: Instant, Nudge { priority, due_in }: Nudge) {
         if due_in.is_zero() {
             self.changed(Some(priority)).has_job = true;
@@ -199,12 +202,12 @@ impl Poller {
         }
     }
 
-    /// This node has moved a retry to a peer, which is to claim it first.
+    /// Records that this node has moved a retry to a peer, which gets a head start to claim it.
     pub(crate) fn moved_retry(&mut self, due_at: Instant) {
         self.retries_until = self.retries_until.max(due_at);
     }
 
-    /// Takes in the answer to a look. Returns `true` if it is a poll that has found jobs.
+    /// Handles the reply to a due check. Returns `true` if the check was a poll and has found jobs.
     pub(crate) fn looked(&mut self, now: Instant, upcoming: &Upcoming, roles: &Roles) -> bool {
         let has_found = std::mem::take(&mut self.looks.is_poll) && !upcoming.tenants.is_empty();
         let is_moved = |due_in| now + due_in < self.retries_until + RETRY_HEAD_START;
@@ -219,7 +222,7 @@ impl Poller {
             *due_at = (now + due_in).min(*due_at);
         }
         if self.is_content {
-            // Which priority becomes due is not known, so the deque's lowest gives way to it once.
+            // The upcoming job's priority is unknown, so assume the highest for one claim.
             if let Some(due_in) = due_in.filter(|due_in| *due_in < self.interval) {
                 self.reported(now, Nudge { priority: i16::MAX, due_in });
             }
@@ -250,7 +253,7 @@ impl Poller {
         until.max(self.blocked_until)
     }
 
-    /// Takes the news for the next claim.
+    /// Takes the accumulated reasons for the next claim.
     pub(crate) fn take_news(&mut self) -> News {
         self.empty = self.empty.filter(|_| self.news.is_none());
         self.news.take().unwrap_or_default()
@@ -263,12 +266,13 @@ impl Poller {
         }
     }
 
-    /// The node has no room for a claim that is due.
+    /// Records that a claim is due but the node has no room.
     pub(crate) fn decline(&mut self, now: Instant, news: News, roles: &Roles) {
         if news.has_job || news.is_probe || self.window.is_some() {
             self.wakes.request();
         }
-        // The poller may be leaving jobs to its peers, so that only they can make way for a tenant.
+        // The group's poller may be leaving jobs to its peers, so they must check for waiting
+        // tenants themselves.
         let is_stale = self.looks.checked_at.is_some_and(|at| at + self.interval <= now);
         self.looks.is_due |=
             news.priority.is_some() && is_stale && !roles.is_poller() && self.window.is_none();
@@ -292,7 +296,7 @@ impl Poller {
         self.changed(Some(priority));
     }
 
-    /// A claim is in flight from now on.
+    /// Records that a claim was sent.
     pub(crate) fn begin_claim(&mut self) {
         (self.empty, self.claim_at, self.is_content) = (None, None, false);
     }
@@ -303,7 +307,7 @@ impl Poller {
         self.wakes.remind(now, self.interval);
     }
 
-    /// Takes in the answer to a claim that was sent for `news`. Returns `true` if the store is empty.
+    /// Handles the reply to a claim, given its trigger. Returns `true` if the store is empty.
     pub(crate) fn claimed(
         &mut self,
         now: Instant,
@@ -316,13 +320,14 @@ impl Poller {
         if !jobs.is_empty() && self.is_unannounced && roles.finds_unannounced() {
             self.window = Some(now + FAST_POLL_WINDOW);
         }
-        // Only a look reveals a reported job's delay, or when a rate admits the next jobs.
+        // Only a due check reveals a reported job's delay, or when a rate limit admits the next
+        // jobs.
         if (jobs.is_empty() && news.has_job) || jobs.iter().any(|job| job.permit != Permit::None) {
             self.forget_look();
         }
         let priorities = || jobs.iter().map(|job| job.spec.priority);
-        // Another node may have the reported job, or this claim began at the lowest priority. One
-        // look finds out. `MAX` stands for any priority.
+        // Either another node has the reported job, or this claim began at the lowest priority. One
+        // due check determines which. `MAX` stands for any priority.
         let missed = priorities().max().zip(news.priority);
         let has_missed = missed.is_some_and(|(got, above)| got < above && above < i16::MAX);
         self.looks.is_due = has_missed && !self.looks.has_missed;
@@ -379,7 +384,7 @@ impl Poller {
         self.is_in_window() || (self.is_unannounced && roles.finds_unannounced())
     }
 
-    /// The current time between polls.
+    /// Returns the current time between polls.
     fn period(&self, roles: &Roles) -> Duration {
         if self.is_in_window() {
             self.interval.min(FAST_POLL)
@@ -392,9 +397,10 @@ impl Poller {
         }
     }
 
-    // Looks and wakes.
+    // Due checks and wakes.
 
-    /// Returns `true` if a look has to follow a short claim, to learn when the next job is due.
+    /// Returns `true` if a due check has to follow a short claim, to learn when the next job is
+    /// due.
     pub(crate) fn look_after_claim(&mut self, now: Instant) -> bool {
         let looks = now >= self.looks.quiet_until && self.window.is_none();
         self.looks.is_fresh |= looks;
@@ -405,7 +411,7 @@ impl Poller {
         (self.looks.quiet_until, self.looks.is_fresh) = (Instant::ZERO, false);
     }
 
-    /// When a node without room looks into the store.
+    /// Returns when a node without room sends its next due check.
     fn look_at(&self, roles: &Roles) -> Option<Instant> {
         let period = match self.window {
             _ if self.looks.is_due => Duration::ZERO,
@@ -416,14 +422,14 @@ impl Poller {
         self.looks.checked_at.filter(|_| self.is_content).map(|at| at + period)
     }
 
-    /// Handles the deadlines that have passed. Returns `true` if the node has to look into the store.
+    /// Handles the deadlines that have passed. Returns `true` if the node has to send a due check.
     pub(crate) fn handle_timeout(&mut self, now: Instant, roles: &Roles) -> bool {
         self.claim_at.take_if(|at| *at <= now);
         if let Some((_, priority)) = self.expected.take_if(|(at, _)| *at <= now) {
             self.forget_look();
             self.reported(now, Nudge::now(priority));
         }
-        // Unannounced jobs may have a delay, which only a look reveals.
+        // Unannounced jobs may have a delay, which only a due check reveals.
         let has_window_ended = self.window.take_if(|end| *end <= now).is_some();
         let looks = has_window_ended || self.look_at(roles).is_some_and(|at| at <= now);
         if looks {

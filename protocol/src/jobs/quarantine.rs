@@ -7,9 +7,9 @@
 //! 1. A trial begins when [`TRIAL_FAILURES`] of the last [`TRIAL_WINDOW`] attempts of a [`JobScope`] have
 //!    failed. The node asks a sample of its peers how their attempts in that scope went, and keeps
 //!    asking.
-//! 2. Unless most of the peers that answer fail comparably often, the node *holds* the scope: it
-//!    leaves the jobs to its peers, which thereby get the same jobs to compare. It still takes a single
-//!    job, a *probe*, with an exponential backoff.
+//! 2. Unless most of the peers that answer fail comparably often, the node *diverts* the scope: it
+//!    leaves the jobs to its peers, which thereby get the same jobs to compare. It still takes a
+//!    single job, a *probe*, with an exponential backoff.
 //! 3. If the peers succeed while [`TRIAL_PROBES`] probes in a row fail, the node reports that it is *quarantined*.
 //! 4. The trial ends after [`TRIAL_SUCCESSES`] consecutive successes, or once no job has failed for
 //!    [`TRIAL_EVIDENCE_AGE_MAX`].
@@ -17,8 +17,8 @@
 //! A scope is one tenant's jobs of one handler, so a tenant's bad jobs never affect other tenants. A
 //! whole handler is put on trial only if the failures belong to as many different tenants.
 //!
-//! Invariant: a node holds a scope only while a peer that runs the handler answers. A node that is
-//! alone or partitioned therefore keeps running all jobs.
+//! Invariant: a node diverts a scope only while a peer that runs the handler answers. A node that
+//! is alone or partitioned therefore keeps running all jobs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -41,25 +41,25 @@ use crate::time::Instant;
 pub enum QuarantineChange {
     /// The node is quarantined.
     Began {
-        /// The jobs that it leaves to its peers.
+        /// The jobs that the node leaves to its peers.
         scope: JobScope,
-        /// Its attempts since the failures began.
+        /// The node's own attempts since the failures began.
         own: Tally,
-        /// The attempts that its peers reported.
+        /// The attempts that the peers reported.
         peers: Tally,
     },
     /// The node takes these jobs again.
     Ended(JobScope),
 }
 
-/// What a [`Quarantine`] asks for.
+/// An action that a [`Quarantine`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send a datagram to a peer.
     Send(NodeId, Survey),
     /// Release the queued jobs that [`Quarantine::holds`].
     Hold,
-    /// The node takes jobs that it had excluded, so claim them.
+    /// Claim again, because some excluded jobs are now allowed.
     Open,
     /// Report a change to operators.
     Changed(QuarantineChange),
@@ -152,12 +152,12 @@ impl Quarantine {
         }
     }
 
-    /// Returns `true` if any scope is held.
+    /// Returns `true` if any scope is diverted to the peers.
     pub fn is_holding(&self) -> bool {
         self.holds_by_scope().next().is_some()
     }
 
-    /// Returns `true` if any scope is held and has no probe due.
+    /// Returns `true` if any scope is diverted and has no probe due.
     pub fn is_excluding(&self) -> bool {
         self.closed().next().is_some()
     }
@@ -167,7 +167,7 @@ impl Quarantine {
         self.holds_by_scope().any(|(scope, _)| scope.contains(job))
     }
 
-    /// Returns `true` if the job is held, and no probe is due.
+    /// Returns `true` if the job is diverted, and no probe is due.
     pub fn excludes(&self, job: &JobSpec) -> bool {
         self.closed().any(|scope| scope.contains(job))
     }
@@ -180,8 +180,8 @@ impl Quarantine {
         })
     }
 
-    /// Returns `true` if a job that this node has claimed may run here. A held job uses up the probe that
-    /// is due. It is refused all the same if it has failed before and the probe would be its last attempt.
+    /// Returns `true` if a claimed job may run here. A diverted job uses up the probe that is due,
+    /// but is still refused if it has failed before and is on its last attempt.
     pub fn admit(&mut self, now: Instant, job: &ClaimedJob) -> bool {
         if self.excludes(&job.spec) {
             return false;
@@ -202,7 +202,7 @@ impl Quarantine {
         reported.map(|(scope, _)| scope.clone()).collect()
     }
 
-    /// Asks the peers and admits probes when it is time to, and ends the trials that have gone quiet.
+    /// Surveys the peers and allows probes when due, and ends the trials without recent failures.
     pub fn handle_timeout(&mut self, now: Instant, peers: &Peers) {
         let mut due = Vec::new();
         for (scope, trial) in &mut self.trials {
@@ -250,7 +250,7 @@ impl Quarantine {
     }
 
     fn tally(&self, scope: &JobScope, since: Instant) -> Tally {
-        // Other tenants' attempts may have displaced those of a held scope from the history.
+        // Other tenants' attempts may have displaced those of a diverted scope from the history.
         if let Some(trial) = self.trials.get(scope) {
             return trial.own;
         }

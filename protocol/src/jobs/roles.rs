@@ -1,4 +1,4 @@
-//! Decides which member does each of the scheduler's chores.
+//! Assigns the scheduler's shared duties to members.
 //!
 //! A *group* is the set of present members with the same handlers and queues. Every member derives
 //! the roles from its own view of the membership. While the views differ, a role may be held twice,
@@ -21,14 +21,14 @@ use crate::id::NodeId;
 use crate::links::Links;
 use crate::member::{Member, MemberState};
 
-/// What the roles depend on of another present member.
+/// The properties of a present peer that determine the roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Colleague {
-    /// The digest of its handlers and queues.
+    /// The digest of the peer's handlers and queues.
     pub handlers: HandlersDigest,
-    /// Whether it may have crashed.
+    /// Whether the peer is suspected of having crashed.
     pub is_suspect: bool,
-    /// Whether this node reaches it directly.
+    /// Whether this node reaches the peer directly.
     pub is_linked: bool,
 }
 

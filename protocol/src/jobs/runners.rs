@@ -22,20 +22,20 @@ pub struct Runners {
     here: HandlerSet,
     others: BTreeMap<NodeId, HandlersDigest>,
     sets: BTreeMap<HandlersDigest, HandlerSet>,
-    /// Sets that are to be read, and when; none while the store is being asked.
+    /// When to read each unknown set, or `None` while its read is in flight.
     reads: BTreeMap<HandlersDigest, Option<Instant>>,
 }
 
 impl Runners {
-    /// The runners that node `me` knows of: itself, with the handlers `here`.
+    /// Creates a table that contains only the node `me`, with the handlers `here`.
     pub fn new(me: NodeId, here: HandlerSet) -> Self {
         let sets = [HandlerSet::default(), here.clone()];
         let sets = sets.into_iter().map(|set| (set.digest(), set)).collect();
         Self { me, here, others: BTreeMap::new(), sets, reads: BTreeMap::new() }
     }
 
-    /// The other members that are present now, whose handlers these digests name. Sets that nobody has
-    /// any more are forgotten. Returns whether the handlers of any of them are others than before.
+    /// Replaces the present peers and their handler digests, and drops unused sets. Returns `true`
+    /// if anything changed.
     pub fn set_others(&mut self, now: Instant, others: BTreeMap<NodeId, HandlersDigest>) -> bool {
         let changed = self.others != others;
         let present: BTreeSet<HandlersDigest> = others.values().copied().collect();
@@ -50,7 +50,7 @@ impl Runners {
         changed
     }
 
-    /// The store was asked for the set behind `digest`; `None` when it gave none.
+    /// Handles the store's reply for `digest`. If `set` is `None`, the read is retried later.
     pub fn read(&mut self, now: Instant, digest: HandlersDigest, set: Option<HandlerSet>) {
         let Some(at) = self.reads.get_mut(&digest) else { return };
         match set.filter(|set| set.digest() == digest) {
@@ -62,7 +62,7 @@ impl Runners {
         }
     }
 
-    /// The digest of a set that is to be read from the store now; it counts as being read then.
+    /// Returns a digest whose read is due, and marks the read as in flight.
     pub fn next_read(&mut self, now: Instant) -> Option<HandlersDigest> {
         let due = |at: &Option<Instant>| at.is_some_and(|at| at <= now);
         let (digest, at) = self.reads.iter_mut().find(|(_, at)| due(at))?;
@@ -70,12 +70,12 @@ impl Runners {
         Some(*digest)
     }
 
-    /// When [`Self::next_read`] has one next, unless something happens.
+    /// Returns when [`Self::next_read`] will next return a digest.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.reads.values().flatten().min().copied()
     }
 
-    /// The digests of every present member, this node included.
+    /// Returns the digests of all present members, including this node.
     pub fn digests(&self) -> BTreeSet<HandlersDigest> {
         self.others.values().copied().chain([self.here.digest()]).collect()
     }
@@ -106,12 +106,12 @@ impl Runners {
         if *node == self.me { Some(&self.here) } else { self.sets.get(self.others.get(node)?) }
     }
 
-    /// The other present members whose handlers this digest names, by name.
+    /// Iterates over the present peers with this digest, sorted by name.
     pub fn members_of(&self, digest: HandlersDigest) -> impl Iterator<Item = &NodeId> {
         self.others.iter().filter(move |(_, of)| **of == digest).map(|(node, _)| node)
     }
 
-    /// The other present members that are known to run the job, by name.
+    /// Iterates over the present peers that are known to be able to run the job, sorted by name.
     pub fn others<'a>(&'a self, job: &'a JobSpec) -> impl Iterator<Item = &'a NodeId> {
         self.others.keys().filter(|node| self.runs(node, job))
     }

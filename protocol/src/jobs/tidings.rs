@@ -1,4 +1,5 @@
-//! What the dispatcher passes on to the host of durable actors, which claims and runs their messages itself.
+//! The events that the dispatcher forwards to the host of durable actors, which claims and runs
+//! their messages itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::router::Router;
 pub struct Mesh {
     /// The ring, and the handlers of each member.
     pub router: Arc<Router>,
-    /// The chores of each member.
+    /// The members' roles.
     pub roles: Roles,
 }
 
@@ -30,7 +31,7 @@ impl Mesh {
     }
 }
 
-/// An item of news for the host.
+/// An event that the dispatcher forwards to the host of durable actors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tidings {
     /// The members or the ring have changed.

@@ -21,7 +21,7 @@ use crate::runtime::metrics::Metrics;
 use crate::store::health::log_if_gone;
 use crate::store::messages::{AskStore, Call};
 
-/// The store, by the requests that the deque owner sends to it.
+/// The store's recipients, one for each request that the deque owner sends.
 pub struct StoreRecipients {
     /// Inserts accepted jobs.
     pub insert: Recipient<Call<Insert>>,
@@ -35,13 +35,13 @@ pub struct StoreRecipients {
     pub route: Recipient<Call<Route>>,
     /// Reports which jobs wait, and when the next one is due.
     pub next_due: Recipient<Call<NextDue>>,
-    /// Takes back an offer that has expired.
+    /// Revokes an expired steal offer.
     pub retake: Recipient<Call<Retake>>,
     /// Releases claims.
     pub release: Recipient<Call<Release>>,
     /// Reads the handlers of a peer.
     pub handlers_of: Recipient<Call<HandlersOf>>,
-    /// Lists the handlers that have jobs and no node.
+    /// Lists the handlers that have waiting jobs but that no node runs.
     pub unserved: Recipient<Call<Unserved>>,
 }
 

@@ -9,8 +9,8 @@
 //! | half of `affinity_wait` | If it needs work, it takes over jobs for which it is next on the ring. |
 //! | `affinity_wait` | Its claims take reserved jobs of that age, as far as it needs work. |
 //!
-//! A job's age alone would not do. A job from a long transaction, or one that is found by a poll, is
-//! old before its owner has heard of it.
+//! A job's age alone is not enough. A job from a long transaction, or one that a poll finds, is
+//! already old before its owner is notified.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::router::Router;
 use crate::store::affinity::{Left, ROUTE_RANGES_MAX, Reserve, Route};
 use crate::time::Instant;
 
-/// An overflow takes this many times the jobs that the node needs, so that routes are rarer than claims.
+/// When a node takes over an owner's jobs (an overflow), it takes this multiple of its need, so
+/// that `Route` requests are rarer than claims.
 const OVERFLOW_ROUNDS: usize = 3;
 
 /// After an overflow that found nothing, the next one waits this many times `affinity_wait`.
@@ -42,9 +43,9 @@ pub(crate) struct Affinity {
     owners: BTreeMap<NodeId, Seen>,
     /// Whether an owner's jobs have waited for `wait`.
     is_overdue: bool,
-    /// From when a claim is worthwhile, if the node needs work.
+    /// The earliest time at which a claim is worthwhile, if the node needs work.
     claim_at: Option<Instant>,
-    /// Whether the timer for that is still to fire.
+    /// Whether the timer for `claim_at` is pending.
     is_armed: bool,
     is_routing: bool,
     overflow_at: Instant,
@@ -67,8 +68,9 @@ impl Affinity {
         (!self.wait.is_zero() && router.peers().share_a_handler()).then_some(Reserve { age, need })
     }
 
-    /// Acts on the report of a claim that brought `got` jobs for a need of `need`. `may_overflow` is
-    /// whether the node has room for more. Returns the owners to nudge, and the request to send.
+    /// Processes the reserved jobs that a claim reported. The claim returned `got` jobs, and the
+    /// node needed `need`. `may_overflow` is whether the node has room for more. Returns the owners
+    /// to nudge, and the request to send.
     pub(crate) fn claimed(
         &mut self,
         now: Instant,

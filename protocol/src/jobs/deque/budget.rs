@@ -17,7 +17,7 @@ use crate::time::Instant;
 pub(super) struct Reservation {
     at: Instant,
     credits: usize,
-    /// Whether it is for one urgent job.
+    /// Whether the reservation is for a single urgent job.
     pub(super) is_urgent: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Budget {
     /// The credits that the reservations hold.
     reserved: usize,
     in_executor: usize,
-    /// The urgent jobs that are in the executor or reserved for.
+    /// The number of urgent jobs that are in the executor or have a reservation.
     urgent: usize,
     /// The crash suspects in the executor, each of which runs alone.
     suspects: usize,
@@ -70,7 +70,7 @@ impl Budget {
         std::mem::take(&mut self.credits)
     }
 
-    /// Sets aside the credits for `jobs` starts, as far as there are any.
+    /// Reserves up to `jobs` of the available credits.
     pub(super) fn reserve(&mut self, at: Instant, jobs: usize, is_urgent: bool) -> Reservation {
         let credits = jobs.min(self.credits);
         self.credits -= credits;

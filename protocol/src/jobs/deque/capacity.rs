@@ -1,11 +1,10 @@
-//! Tracks the deque's capacity as permits, so that jobs still on their way to the deque cannot
-//! overfill it.
+//! Tracks the space in the deque, so that jobs still on their way to the deque cannot overfill it.
 
-/// Permits, one a job. Each is *taken* by a job (queued, or in transit to a thief who may not take
-/// it), *reserved* by an insert in flight, *acquired* by one who looks for work elsewhere, or free.
+/// The deque's space, in units of one job. Each unit is *taken* by a job (queued, or offered to a
+/// thief), *reserved* by an insert in flight, *acquired* by a claim or a steal, or free.
 ///
-/// Invariant: a permit that is not free is not given out. So the four add up to the capacity, unless
-/// jobs came that nobody could hold a permit for: claims that are readopted.
+/// Invariant: only free space is handed out. The four counts therefore add up to the capacity,
+/// unless readopted claims exceed it, since they arrive without a reservation.
 #[derive(Clone, Debug)]
 pub struct Capacity {
     max: usize,
@@ -14,52 +13,54 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// A capacity of `max` jobs, all of it free.
+    /// Creates a capacity of `max` jobs, all of it free.
     pub fn new(max: usize) -> Self {
         Self { max, reserved: 0, acquired: 0 }
     }
 
-    /// All permits.
+    /// Returns the total capacity.
     pub fn max(&self) -> usize {
         self.max
     }
 
-    /// Changes their number. Those that were given out stay so.
+    /// Sets the total capacity. Space that was already handed out is not revoked.
     pub fn set_max(&mut self, max: usize) {
         self.max = max;
     }
 
-    /// Permits of inserts in flight.
+    /// Returns the space reserved by inserts in flight.
     pub fn reserved(&self) -> usize {
         self.reserved
     }
 
-    /// Permits that others hold.
+    /// Returns the space acquired by claims and steals.
     pub fn acquired(&self) -> usize {
         self.acquired
     }
 
-    /// Reserves a permit for an insert, while jobs have `taken` of them; returns whether one was free.
+    /// Reserves one unit for an insert, given that jobs occupy `taken` units. Returns `false` if
+    /// none is free.
     pub fn reserve(&mut self, taken: usize) -> bool {
         let is_free = self.free(taken) > 0;
         self.reserved += usize::from(is_free);
         is_free
     }
 
-    /// An insert that had reserved a permit was answered.
+    /// Frees the unit that a completed insert had reserved.
     pub fn end_reservation(&mut self) {
         self.reserved = self.reserved.saturating_sub(1);
     }
 
-    /// Gives out half of what is free, rounded up: the other half stays for what is enqueued here
-    /// meanwhile.
+    /// Acquires half of the free space, rounded up. The rest is kept for jobs that are enqueued on
+    /// this node meanwhile.
     pub fn acquire(&mut self, taken: usize) -> usize {
         let permits = self.free(taken).div_ceil(2);
         self.acquired += permits;
         permits
     }
 
-    /// Gives out all but an eighth of the free permits. Under a backlog, few jobs are enqueued directly.
+    /// Acquires all but an eighth of the free space. Under a backlog, few jobs are enqueued
+    /// directly.
     pub fn acquire_most(&mut self, taken: usize) -> usize {
         let free = self.free(taken);
         let permits = free - free / 8;
@@ -67,25 +68,25 @@ impl Capacity {
         permits
     }
 
-    /// Gives out one of those that are free; returns whether there was one.
+    /// Acquires one unit. Returns `false` if none is free.
     pub fn acquire_one(&mut self, taken: usize) -> bool {
         let is_free = self.free(taken) > 0;
         self.acquired += usize::from(is_free);
         is_free
     }
 
-    /// Whether there would be a free one if one job fewer was here. Not while jobs came past the
-    /// capacity.
+    /// Returns `true` if removing one job would leave a unit free, which is not so if the deque is
+    /// over capacity.
     pub fn would_free(&self, taken: usize) -> bool {
         taken > 0 && self.free(taken - 1) > 0
     }
 
-    /// How many jobs fewer would have to be here for one to be free.
+    /// Returns how many jobs must be removed to free one unit.
     pub fn lacking(&self, taken: usize) -> usize {
         (taken + self.reserved + self.acquired + 1).saturating_sub(self.max)
     }
 
-    /// `permits` that were acquired come back, with jobs or without.
+    /// Releases acquired space, whether or not jobs have filled it.
     pub fn release(&mut self, permits: usize) {
         self.acquired = self.acquired.saturating_sub(permits);
     }

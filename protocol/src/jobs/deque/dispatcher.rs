@@ -1,6 +1,6 @@
 //! The state machine that decides which jobs a node accepts, claims, starts, releases and offers.
 //!
-//! It is the only owner of the deque's permits and of the executor's credits. Each input changes its
+//! It is the only owner of the deque's space and of the executor's credits. Each input changes its
 //! state, and [`Dispatcher::advance`] then does whatever has become possible. The parts are:
 //!
 //! | file | decides |
@@ -8,11 +8,11 @@
 //! | `inserts.rs` | whether a new job is inserted as unclaimed, claimed or started |
 //! | `claims.rs` | the size and the conditions of a claim; `polling.rs` has the timing |
 //! | `starts.rs` | when a job goes to the executor |
-//! | `chunks.rs` | when the jobs of a batch handler go there together |
+//! | `chunks.rs` | when a batch handler's chunk goes to the executor |
 //! | `releases.rs` | whether a job may start here, and what happens to it if not |
-//! | `hosted.rs` | what the host of durable actors is told |
-//! | `steals.rs` | what thieves are offered |
-//! | `unlinked.rs` | how few jobs the node takes beside peers that cannot steal |
+//! | `hosted.rs` | which events go to the host of durable actors |
+//! | `steals.rs` | which jobs are offered to thieves |
+//! | `unlinked.rs` | how many jobs the node may hold if peers cannot steal them |
 //!
 //! `docs/internals/scheduler.md` explains the design.
 
@@ -69,26 +69,27 @@ use crate::time::Instant;
 
 pub use effect::{Effect, Input, OfferPlan, Plan, Source};
 
-/// How a deque is set up.
+/// The settings of a deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DequeConfig {
-    /// Jobs that the node holds claimed and unstarted, up to [`DEQUE_CAPACITY_MAX`]; 0 on a
-    /// node that runs none. More keeps
-    /// executors busy through a slow store; less leaves more for nodes that are free sooner.
+    /// The maximum number of claimed, unstarted jobs: at most [`DEQUE_CAPACITY_MAX`], and 0 on a
+    /// node that runs no jobs. A larger value keeps the executor busy with a slow store. A smaller
+    /// one leaves more jobs for nodes that are free sooner.
     pub capacity: usize,
     /// The number of queued jobs at or below which the node looks for more.
     pub steal_threshold: usize,
-    /// Most jobs in one offer, 1 to [`STEAL_BATCH_MAX`].
+    /// The maximum number of jobs in one offer, from 1 to [`STEAL_BATCH_MAX`].
     pub max_steal_batch: usize,
-    /// Every pop of this number takes the oldest job of all, whatever its priority. 0: none does.
+    /// Every n-th pop that would overtake the oldest job takes that job instead, whatever its
+    /// priority. 0 disables this.
     pub front_every: u32,
-    /// A job this old is the next of its priority.
+    /// The age from which a job runs before newer jobs of its priority.
     pub front_age_max: Duration,
     /// How long a queued job with a key is kept from thieves.
     pub affinity_wait: Duration,
-    /// How long an offer stands before it is retaken.
+    /// How long an offer stays open before its jobs are retaken.
     pub offer_expiry: Duration,
-    /// Most idle peers remembered, at most [`LIFELINES_MAX`].
+    /// The maximum number of idle peers to remember. At most [`LIFELINES_MAX`].
     pub lifelines_max: usize,
 }
 
@@ -107,14 +108,14 @@ impl Default for DequeConfig {
     }
 }
 
-/// What has been counted since the start.
+/// The dispatcher's cumulative counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DequeCounters {
     /// The jobs that were handed to the executor.
     pub local_pops: u64,
-    /// Those of them that have a key.
+    /// The jobs in `local_pops` that have a key.
     pub keyed_jobs: u64,
-    /// Those of them whose key this node owns.
+    /// The jobs in `keyed_jobs` whose key this node owns.
     pub keyed_jobs_on_owner: u64,
     /// The jobs that thieves took.
     pub jobs_stolen_out: u64,
@@ -125,13 +126,13 @@ pub struct DequeCounters {
 struct Claiming {
     generation: Generation,
     sent_at: Instant,
-    /// The permits that it holds.
+    /// The deque space that the claim holds.
     max: usize,
-    /// The jobs that it may take from the owners of their keys.
+    /// The number of jobs that the claim may take from the owners of their keys.
     need: usize,
     starts: Option<Reservation>,
     news: News,
-    /// The priority of the jobs whose scarce places it is to pass on.
+    /// The priority of the finished jobs whose scarce permits the claim should reuse.
     freed: Option<i16>,
     has_exclusions: bool,
     /// Whether the queued jobs wait for the answer.
@@ -146,7 +147,7 @@ struct Claiming {
 #[derive(Debug)]
 pub struct Dispatcher {
     owner: Owner,
-    /// Counts lost leases. An insert that was planned under an earlier one brings no claim.
+    /// The number of lost leases. The claims of an insert from an earlier epoch are discarded.
     epoch: u64,
     closed: bool,
     config: DequeConfig,
@@ -184,16 +185,17 @@ pub struct Dispatcher {
     // Stealing.
     transit: InTransit,
     lifelines: Lifelines,
-    /// Whether jobs were queued in this turn, of which thieves may want to hear.
+    /// Whether jobs were queued during the current input, so that thieves may need a hint.
     has_grown: bool,
     /// When to notify thieves of the jobs with a key that have become available to them.
     hint_keyed_at: Option<Instant>,
     /// The number of queued jobs with a key that had waited twice `affinity_wait` at the last such hint.
     overdue_keyed: usize,
-    /// The length at which the thief wants to begin, so that the deque lasts for its round trip.
+    /// The deque length at which stealing should begin, so that the deque does not run dry during a
+    /// round trip.
     low_water: usize,
-    /// Whether the thief gets permits once the deque is low and the store is empty. A node that
-    /// finds no work therefore stays quiet, and one that has found some looks again.
+    /// Whether the thief gets space once the deque is low and the store is empty. This keeps a node
+    /// quiet after it found no work, and lets it try again after it found some.
     may_steal: bool,
     /// Whether every slot had a job when the node last looked for work.
     was_busy: bool,
@@ -202,7 +204,7 @@ pub struct Dispatcher {
     /// The unlinked peers that have one of this node's handlers.
     unlinked: Vec<NodeId>,
     surplus: Surplus,
-    /// The most jobs that share a slot, among the jobs of the last claim or steal.
+    /// The largest chunk size among the jobs of the last claim or steal.
     chunk_size: usize,
 
     counters: DequeCounters,
@@ -274,18 +276,19 @@ impl Dispatcher {
         }
     }
 
-    /// Jobs in the deque.
+    /// Returns the number of jobs in the deque.
     pub fn queued(&self) -> usize {
         self.deque.len()
     }
 
-    /// All permits: as configured, or more while jobs are short.
+    /// Returns the deque's capacity, which exceeds the configured value while jobs are short.
     pub fn capacity(&self) -> usize {
         self.capacity.max()
     }
 
-    /// Returns the number of queued jobs that any thief could get. Hints announce the younger jobs with
-    /// a key, because thieves that asked too early would use up their rate of requests.
+    /// Returns the number of queued jobs that any thief could get. Recently queued jobs with a key
+    /// are excluded and announced by hints, because premature requests would use up the thieves'
+    /// rate limits.
     pub fn stealable(&self) -> usize {
         if self.exclusions.isolation.is_active {
             return 0;
@@ -294,23 +297,24 @@ impl Dispatcher {
         self.deque.stealable() - kept.saturating_sub(self.overdue_keyed)
     }
 
-    /// Jobs offered and neither settled nor retaken.
+    /// Returns the number of jobs that were offered and are neither settled nor retaken.
     pub fn in_transit(&self) -> usize {
         self.transit.jobs()
     }
 
-    /// Permits reserved for inserts in flight.
+    /// Returns the space reserved for inserts in flight.
     pub fn reserved(&self) -> usize {
         self.capacity.reserved()
     }
 
-    /// Permits that were acquired, and neither released nor used.
+    /// Returns the space that was acquired, and neither released nor used.
     pub fn acquired(&self) -> usize {
         self.capacity.acquired()
     }
 
-    /// Whether the job is in the deque, in a chunk or in transit, or was handed to an executor that it has not
-    /// left: there it may wait for its start, and is a mere claim to the store.
+    /// Returns `true` if the job is in the deque, in a chunk, in transit or in the executor. The
+    /// executor counts because the store shows a job as merely claimed until its start is
+    /// committed.
     pub fn knows(&self, job: &JobId) -> bool {
         self.deque.contains(job)
             || self.deque.has_popped(job)
@@ -325,22 +329,22 @@ impl Dispatcher {
         audit.starting_since = self.budget.starting_since();
     }
 
-    /// What has been counted.
+    /// Returns the cumulative counters.
     pub fn counters(&self) -> DequeCounters {
         self.counters
     }
 
-    /// The places that each tenant has.
+    /// Returns the number of queued jobs of each tenant.
     pub fn depths(&self) -> Vec<(Tenant, usize)> {
         self.deque.depths().map(|(tenant, jobs)| (tenant.clone(), jobs)).collect()
     }
 
-    /// How long it takes now until the store has a job that is accepted, in whole milliseconds, at least 1.
+    /// Returns the estimated insert latency, in whole milliseconds and at least 1 ms.
     pub fn insert_time(&self, now: Instant) -> Duration {
         self.insert_time.get(now)
     }
 
-    /// The sets of handlers of the present members, this node included.
+    /// Returns the handler digests of the present members, including this node.
     pub fn handlers_of_members(&self) -> Vec<HandlersDigest> {
         self.placement.runners().digests().into_iter().collect()
     }
@@ -350,16 +354,19 @@ impl Dispatcher {
         self.exclusions.quarantine.reported()
     }
 
-    /// Closes the deque and returns what is left, to be released. Nothing is handed out afterwards, and nothing
-    /// accepted but [what handlers enqueue](Self::enqueue_of_handler); what still comes in, or comes back from
-    /// thieves, leaves as [`Effect::Release`].
+    /// Closes the deque, and returns the remaining claims for the caller to release.
+    ///
+    /// Afterwards, no job is dispatched, and only [jobs from handlers](Self::enqueue_of_handler)
+    /// are accepted. Jobs that still arrive or return from thieves are released with
+    /// [`Effect::Release`].
     pub fn close(&mut self) -> Vec<Claim> {
         self.closed = true;
         self.placement.leave();
         self.return_handover();
         let gathered = self.gathering.take_where(|_| true);
         if !self.unlinked.is_empty() {
-            // They hear of no departure. The delay lets the release reach the store first.
+            // Unlinked peers are not notified that this node leaves. The delay lets the release
+            // reach the store first.
             self.wake_peers(Nudge { due_in: RIVAL_CHECK, ..Nudge::WAKE });
         }
         gathered.into_iter().chain(self.deque.drain()).map(|entry| entry.job.claim()).collect()
@@ -390,13 +397,14 @@ impl Dispatcher {
                 self.hint(now);
             }
         }
-        // If they were recorded on their own, the next claim could overtake them and find no successor.
+        // Keep the completions while a claim is in flight. If they were recorded separately, the
+        // next claim could overtake them and find no successor.
         if self.closed || self.claim.is_none() {
             self.return_handover();
         }
     }
 
-    /// Returns the number of permits that jobs have taken.
+    /// Returns the space that queued and offered jobs occupy.
     fn taken(&self) -> usize {
         self.deque.len() + self.transit.jobs()
     }
@@ -412,8 +420,9 @@ impl Dispatcher {
         }
     }
 
-    /// Nudges one other member of each group for which `is_wanted` holds, given that member and whether
-    /// the group is this node's. A member without room wakes its group. Returns whether there was any.
+    /// Nudges one peer in each group that `is_wanted` selects, and returns whether any was nudged.
+    /// `is_wanted` receives the peer and whether its group is this node's. A peer without room
+    /// wakes the rest of its group.
     fn nudge_groups(
         &mut self,
         now: Instant,
@@ -452,7 +461,7 @@ impl Dispatcher {
             return;
         }
         self.update_peers(now);
-        // A job of these members may have been accepted before they were known to run it.
+        // A job may have been accepted before these members were known to have its handler.
         let members = self.placement.runners().members_of(digest).filter(|_| self.unplaced);
         for node in members.cloned().collect::<Vec<_>>() {
             self.nudge(now, node, Nudge::WAKE);
@@ -472,7 +481,7 @@ impl Dispatcher {
         }
     }
 
-    /// Asks the store what it is to be asked now of handlers and those who run them.
+    /// Sends the store queries that are due for peers' handler sets and for unserved handlers.
     fn ask_of_handlers(&mut self, now: Instant) {
         while let Some(digest) = self.placement.runners_mut().next_read(now) {
             self.effects.push_back(Effect::ReadHandlers(digest));
@@ -534,7 +543,7 @@ impl Machine for Dispatcher {
             Input::Notice(notice) => self.poller.notice(now, notice, &self.roles),
             Input::Claimed(answer) => self.claimed(now, answer),
             Input::Looked(Some(upcoming)) => self.looked(now, &upcoming),
-            // The next poll finds what is due.
+            // The next poll will find any due jobs.
             Input::Looked(None) => {}
             Input::Routed(routed) => self.routed(now, routed),
             Input::Reports(reports) => reports.into_iter().for_each(|it| self.report(now, it)),
@@ -548,7 +557,8 @@ impl Machine for Dispatcher {
                 if source == Source::Stolen {
                     self.capacity.release(jobs.len());
                     self.may_steal |= !jobs.is_empty();
-                    // Those with a key that find no slot here may go to the next node at once.
+                    // Stolen jobs with a key that get no slot here may be offered to the next node
+                    // at once.
                     if jobs.iter().any(|job| job.spec.key.is_some()) {
                         self.hint_keyed_at = Some(now);
                     }
@@ -559,7 +569,7 @@ impl Machine for Dispatcher {
             Input::LowWater(jobs) => self.low_water = jobs,
             Input::PeerEnded(node) => {
                 self.lifelines.forget(&node);
-                // Nobody has acted on the last nudges that were sent to it.
+                // The peer may not have acted on its last nudges.
                 self.poller.changed(None);
             }
             Input::Settle { thief, offer, taken } => {

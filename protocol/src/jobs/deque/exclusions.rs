@@ -1,7 +1,7 @@
 //! The conditions under which a node leaves jobs to its peers or to the store.
 //!
-//! Together with the per-node limits of the deque, they give the two forms of one answer: the
-//! [`Obstacle`] of a single job, and the list of [`Exclusion`]s that a claim skips.
+//! Together with the deque's per-node limits, these conditions determine both the [`Obstacle`] of a
+//! single job and the list of [`Exclusion`]s that a claim skips.
 
 use super::isolation::Isolation;
 use super::last_retries::LastRetries;
@@ -11,7 +11,7 @@ use crate::jobs::quarantine::Quarantine;
 use crate::obstacle::{Excluded, Exclusion, Obstacle};
 use crate::peers::Peers;
 
-/// The state of a node's conditions.
+/// The conditions that currently exclude jobs from this node.
 #[derive(Debug, Default)]
 pub(super) struct Exclusions {
     /// The kinds of job that block one of the executor's threads.
@@ -39,11 +39,12 @@ impl Exclusions {
         }
     }
 
-    /// Lists the same conditions, and those of crash suspects and last retries.
+    /// Lists all active exclusions, including those for crash suspects and last retries.
     pub(super) fn list(&self, peers: &Peers) -> Vec<Exclusion> {
         let mut list = Vec::new();
         list.extend(self.quarantine.excluded().map(|jobs| (jobs, Obstacle::Quarantine)));
-        // A claim cannot ask for suspects alone, so it takes other jobs too while there may be any.
+        // A claim cannot select only crash suspects, so it skips no handler while the store may
+        // have more suspects.
         if self.isolation.is_active && !self.isolation.expects_suspects {
             let handlers = peers.shared_handlers().cloned().map(Excluded::Handler);
             list.extend(handlers.map(|jobs| (jobs, Obstacle::Isolation)));

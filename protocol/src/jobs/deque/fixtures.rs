@@ -66,7 +66,7 @@ pub(crate) fn entry(n: u64, owned: bool, queued_ms: u64) -> Entry {
     Entry { job: job(n), owned, queued_at: at_ms(queued_ms), stolen: false }
 }
 
-/// The numbers that jobs were made with.
+/// Returns the numbers from which the job ids were created.
 pub(crate) fn numbers<'a>(jobs: impl IntoIterator<Item = &'a JobId>) -> Vec<u64> {
     let number = |id: &JobId| {
         let mut bytes = [0; 8];
@@ -84,7 +84,7 @@ pub(crate) fn handlers(names: &[&str]) -> HandlerSet {
     HandlerSet::new(names.iter().map(|name| handler(name))).unwrap()
 }
 
-/// The handler of every job here, on this node.
+/// Registers "digest", the handler of all fixture jobs, as running on this node.
 pub(crate) fn digest_here() -> KnownHandlers {
     [(handler("digest"), RunsAt::Here)].into()
 }

@@ -16,10 +16,11 @@ use crate::jobs::executor::ChunkRule;
 use crate::store::limits::{CHUNK_BYTES_MAX, GATHERED_MAX};
 use crate::time::Instant;
 
-/// What the jobs of a chunk have in common. A capped queue has its own chunks, which take its slots.
+/// The key by which jobs are grouped into chunks. A capped queue has separate chunks, because they
+/// count against its slots.
 type Kind = (Tenant, HandlerName, Limited);
 
-/// Jobs that will share a call. There is at least one.
+/// A non-empty group of jobs for one call of a batch handler.
 #[derive(Debug)]
 pub(super) struct Chunk {
     kind: Kind,
@@ -61,7 +62,7 @@ impl Gathering {
         self.rules.keys().cloned().collect()
     }
 
-    /// Returns the rule by which a job is gathered, unless it is a crash suspect.
+    /// Returns the job's chunk rule, if it may join a chunk. Does not check for crash suspects.
     pub(super) fn rule(&self, job: &JobSpec) -> Option<ChunkRule> {
         self.rules.get(&job.handler).copied().filter(|_| job.terms.may_be_gathered())
     }
@@ -87,7 +88,7 @@ impl Gathering {
         self.by_job.contains_key(job)
     }
 
-    /// Adds a job that is [accepted](Self::accepts), and whose id is not here.
+    /// Adds an [accepted](Self::accepts) job, which must not be in the buffer yet.
     pub(super) fn add(&mut self, now: Instant, entry: Entry, limited: Limited) {
         let spec = &entry.job.spec;
         let (rule, bytes) = (self.rules[&spec.handler], spec.arguments.len());
@@ -99,7 +100,7 @@ impl Gathering {
         }
         let number = *self.open.entry(kind.clone()).or_insert(self.last_number + 1);
         self.last_number = self.last_number.max(number);
-        // Other jobs may be waiting for its places under mesh-wide limits.
+        // Other jobs may be waiting for this job's permits.
         let wait =
             places::wait_max(entry.job.permit).map_or(rule.max_wait, |it| it.min(rule.max_wait));
         // Only the store knows how much time an expiring job has left.
@@ -124,8 +125,8 @@ impl Gathering {
         }
     }
 
-    /// Makes the open chunks of a tenant due if they alone reach its concurrency `limit`, because no
-    /// running job can then free a place for them.
+    /// Makes a tenant's open chunks due if their jobs alone reach its concurrency `limit`, because
+    /// the chunks then cannot grow.
     pub(super) fn make_due_at_limit(&mut self, now: Instant, tenant: &Tenant, limit: usize) {
         let open = self.open.iter().filter(|(kind, _)| kind.0 == *tenant);
         let numbers: Vec<u64> = open.map(|(_, number)| *number).collect();
@@ -136,8 +137,8 @@ impl Gathering {
         }
     }
 
-    /// Returns the jobs that hold places of mesh-wide limits, and the earliest time at which each may
-    /// have to give them up. A chunk that was not due so far can become due from `now` on.
+    /// Returns the earliest time at which each job with permits may have to release them. A chunk
+    /// that is not yet due is assumed to become due at `now`.
     pub(super) fn place_deadlines(&self, now: Instant) -> BTreeMap<JobId, Instant> {
         let mut deadlines = BTreeMap::new();
         for chunk in self.chunks.values() {
@@ -168,7 +169,7 @@ impl Gathering {
         due.map(|(_, number)| (*number, &self.chunks[number]))
     }
 
-    /// Takes the jobs of one chunk for which `is_so` holds.
+    /// Removes the matching jobs from one chunk.
     pub(super) fn take_from(&mut self, number: u64, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let Some(chunk) = self.chunks.get_mut(&number) else { return Vec::new() };
         let taken: Vec<Entry> = chunk.jobs.extract_if(.., |entry| is_so(entry)).collect();
@@ -187,7 +188,7 @@ impl Gathering {
         taken
     }
 
-    /// Takes the jobs of all chunks for which `is_so` holds.
+    /// Removes the matching jobs from all chunks.
     pub(super) fn take_where(&mut self, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let numbers: Vec<u64> = self.chunks.keys().copied().collect();
         numbers.into_iter().flat_map(|number| self.take_from(number, &is_so)).collect()

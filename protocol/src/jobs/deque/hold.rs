@@ -1,9 +1,9 @@
-//! Holds back the deque's jobs for one claim, so that other tenants get their turns.
+//! Pauses the deque for one claim, so that tenants whose jobs are in the store get their share.
 //!
 //! A deque with enough jobs does not claim, and so would run all of them before any job in the
-//! store, even if it is another tenant's turn. During a *hold*, the tenants in the deque are deferred.
-//! The deque is then low, and the claim that follows skips them. The hold ends when a claim returns
-//! jobs or finds the store empty, and after [`TENANT_HOLD_MAX`] at the latest.
+//! store, even if another tenant is next. During a *pause*, the tenants in the deque are deferred.
+//! The deque is then low, and the claim that follows skips them. The pause ends when a claim
+//! returns jobs or finds the store empty, and after [`TENANT_HOLD_MAX`] at the latest.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::id::Tenant;
 use crate::limits::TENANT_HOLD_MAX;
 use crate::time::Instant;
 
-/// The current hold, or else the last one.
+/// The current or most recent pause.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hold {
     tenants: BTreeSet<Tenant>,
-    /// When the hold ends at the latest, or when it has ended.
+    /// The deadline of an active pause, or the time at which the pause ended.
     until: Instant,
     is_active: bool,
 }
@@ -25,7 +25,7 @@ impl Hold {
         Self { tenants, until: now + TENANT_HOLD_MAX, is_active: true }
     }
 
-    /// Returns when the hold ends at the latest, or `None` if it has ended.
+    /// Returns the pause's deadline, or `None` if it has ended.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.is_active.then_some(self.until)
     }
@@ -34,7 +34,7 @@ impl Hold {
         self.is_active && self.tenants.contains(tenant)
     }
 
-    /// Whether the hold has deferred the tenant, even if it has ended since.
+    /// Returns `true` if the pause deferred the tenant, even if the pause has ended.
     pub(super) fn includes(&self, tenant: &Tenant) -> bool {
         self.tenants.contains(tenant)
     }
@@ -44,7 +44,7 @@ impl Hold {
         asked_at <= self.until && self.tenants.contains(tenant)
     }
 
-    /// Ends the hold, and returns the tenants that it deferred.
+    /// Ends the pause, and returns the tenants that it deferred.
     pub(super) fn end(&mut self, now: Instant) -> BTreeSet<Tenant> {
         if !std::mem::take(&mut self.is_active) {
             return BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Combines the enqueue requests of one turn into as few inserts as possible.
+//! Combines the enqueue requests of one driver iteration into as few inserts as possible.
 //!
 //! A request with a unique key gets its own insert, because it may have to wait for a user's
 //! transaction. If the store rejects a combined insert, each caller's jobs are retried separately,
@@ -22,7 +22,7 @@ impl<C> Default for PendingInserts<C> {
 
 impl<C> PendingInserts<C> {
     /// Adds one caller's jobs. Returns `true` for the first request since the last
-    /// [`take`](Self::take), which the driver must then schedule for the end of its turn.
+    /// [`take`](Self::take). The driver must then schedule a `take` for the end of its iteration.
     pub fn push(&mut self, plans: Vec<Plan>, caller: C) -> bool {
         let is_first = self.0.is_empty();
         let is_alone = plans.iter().any(|plan| plan.spec.terms.unique.is_some());

@@ -5,29 +5,29 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// What is known of it, by the inserts of this node.
+/// An estimate of the insert latency, based on this node's inserts.
 #[derive(Debug, Default)]
 pub(super) struct InsertTime {
-    /// Of the last one that was answered.
+    /// The latency of the last completed insert.
     took: Duration,
-    /// When one was answered last, or the first was asked for since.
+    /// The time of the last reply, or of the first insert after an idle period.
     heard_at: Instant,
 }
 
 impl InsertTime {
-    /// An insert is asked for, and no other is in flight.
+    /// Records that an insert starts while no other is in flight.
     pub(super) fn begin(&mut self, now: Instant) {
         self.heard_at = now;
     }
 
-    /// An insert is answered that was accepted then.
+    /// Records the reply to an insert whose jobs were accepted at `accepted_at`.
     pub(super) fn answered(&mut self, now: Instant, accepted_at: Instant) {
         self.took = now.saturating_since(accepted_at);
         self.heard_at = now;
     }
 
-    /// As long as the last one took; where the store has been silent for longer, as long as that. In whole
-    /// milliseconds, at least 1.
+    /// Returns the last insert's latency or the time for which the store has been silent, whichever
+    /// is longer. The result is in whole milliseconds, and at least 1 ms.
     pub(super) fn get(&self, now: Instant) -> Duration {
         let time = self.took.max(now.saturating_since(self.heard_at));
         Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))

@@ -1,12 +1,13 @@
 //! Keeps the reruns after a crash from delaying other jobs.
 //!
-//! A *suspect* was running when its node crashed, and is rerun alone (`executor/solitude.rs`). A node
-//! that does so leaves all other work to its peers. That helps only if the peers are not doing the
-//! same, so one member of each group, the *isolator*, gets all suspects.
+//! A *crash suspect* was running when its node crashed, and is retried in an exclusive run
+//! (`executor/solitude.rs`). During that run, the node leaves all other work to its peers. That
+//! helps only if the peers are not doing the same, so one member of each group, the *suspect
+//! runner*, gets all suspects.
 //!
-//! Any other member that claims a suspect releases it, notifies the isolator, and excludes suspects
-//! from its claims for [`SUSPECTS_DEFERRED`]. It then accepts them for [`SUSPECTS_ACCEPTED`], in case
-//! the isolator cannot take them.
+//! Any other member that claims a suspect releases it, notifies the suspect runner, and excludes
+//! suspects from its claims for [`SUSPECTS_DEFERRED`]. It then accepts them for
+//! [`SUSPECTS_ACCEPTED`], in case the suspect runner cannot take them.
 
 use crate::id::NodeId;
 use crate::jobs::roles::Roles;
@@ -20,7 +21,7 @@ pub(super) struct Isolation {
     pub(super) is_active: bool,
     /// Whether the last claim that returned jobs had a suspect, so that the store may have more.
     pub(super) expects_suspects: bool,
-    /// The isolator that suspects are left to, and until when.
+    /// The member that suspects are left to, and until when.
     deferred: Option<(NodeId, Instant)>,
     accepts_until: Instant,
 }
@@ -38,7 +39,8 @@ impl Isolation {
         self.deferred.is_some()
     }
 
-    /// Stops excluding suspects if the time is up or the isolator has changed. Returns whether it did.
+    /// Stops excluding suspects if the time is up or the suspect runner has changed. Returns
+    /// whether it did.
     pub(super) fn review(&mut self, now: Instant, roles: &Roles) -> bool {
         let is_over = |(isolator, until): &mut (NodeId, Instant)| {
             *until <= now || roles.isolator() != Some(isolator)

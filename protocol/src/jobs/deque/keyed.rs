@@ -1,7 +1,8 @@
 //! Decides which queued jobs with a key a thief may have.
 //!
-//! A thief that comes before this node on the key's ring may have a job at once. One of the key's
-//! other nodes may have it after half of `affinity_wait` in this deque, and any thief after all of it.
+//! A thief that precedes this node on the key's ring may take a job at once. The key's other nodes
+//! may take the job once it has been queued for half of `affinity_wait`, and any thief after the
+//! full `affinity_wait`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::router::{Router, rank};
 use crate::store::HandlerQueue;
 use crate::time::{Instant, micros};
 
-/// The rule at one moment.
+/// Evaluates which jobs with a key may be stolen at the time `now`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyedSteals<'a> {
     pub(super) router: &'a Router,
@@ -60,7 +61,8 @@ impl KeyedSteals<'_> {
         (self.waited(entry) >= wait).then_some(theirs)
     }
 
-    /// A job that was stolen from its owner has already waited there for half of the time.
+    /// Returns how long a job has waited. A job that was stolen from its owner counts as having
+    /// waited there for half of `wait`.
     fn waited(&self, entry: &Entry) -> Duration {
         let before = self.wait / 2 * u32::from(entry.stolen && !entry.owned);
         before + self.now.saturating_since(entry.queued_at)
@@ -72,8 +74,8 @@ impl KeyedSteals<'_> {
         keyed.filter(|entry| self.waited(entry) >= self.wait.saturating_mul(2)).count()
     }
 
-    /// Counts the jobs that have become available within the last half of the wait, for the nodes
-    /// that follow on their rings. Those nodes need not be this node's lifelines.
+    /// For each ring successor, counts the jobs that became available to it within the last half of
+    /// `wait`. These nodes need not be lifelines.
     pub(super) fn newly_available(&self, deque: &Deque) -> BTreeMap<NodeId, u32> {
         let (half, peers, mut counts) = (self.wait / 2, self.router.peers(), BTreeMap::new());
         for entry @ Entry { job, .. } in deque.stealable_entries() {

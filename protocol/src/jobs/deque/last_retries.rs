@@ -1,4 +1,5 @@
-//! Keeps a broken node from also using the last attempt of a job that it has moved to an unlinked peer.
+//! Keeps a broken node from reclaiming a job's last attempt after moving the job to an unlinked
+//! peer.
 //!
 //! That peer may get no nudge, and the first claim wins. If the claim is this node's, it releases the
 //! job and skips the jobs of that tenant and handler until the peers have polled. Any success with
@@ -40,7 +41,7 @@ impl LastRetries {
         let Some(retry) = self.0.iter_mut().find(|it| it.job.id == job.id && now < it.until) else {
             return false;
         };
-        // An operator can make a job due early, which must not cause a long exclusion.
+        // Shorten the exclusion if an operator has made the job due early.
         (retry.until, retry.is_released) = (retry.until.min(now + LAST_RETRY_WAIT), true);
         true
     }

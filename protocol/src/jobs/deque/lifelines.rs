@@ -21,11 +21,13 @@ struct Lifeline {
     told_at: Instant,
 }
 
-/// The peers that asked this node unsuccessfully, oldest first; bounded, the oldest is forgotten first.
+/// A bounded list of the peers whose steal requests found no work, oldest first. When it is full,
+/// the oldest is evicted.
 ///
-/// A peer is forgotten when it asks again and gets something, or is dead; not when it is hinted, for
-/// a hint may be lost, or too small to be worth the trip. It is hinted again when twice as much is to
-/// be had as it was told, or after [`HINT_AGAIN`]: at most a logarithm of the capacity a second.
+/// A peer is removed when it is offered jobs or dies. A hint does not remove it, because the hint
+/// may be lost or too small to be worth a steal. A peer is hinted again when the available jobs
+/// have doubled, or after [`HINT_AGAIN`]. The hints per second are thus logarithmic in the deque's
+/// capacity.
 #[derive(Clone, Debug)]
 pub struct Lifelines {
     max: usize,
@@ -33,22 +35,22 @@ pub struct Lifelines {
 }
 
 impl Lifelines {
-    /// Remembers at most `max` peers.
+    /// Creates an empty list for at most `max` peers.
     pub fn new(max: usize) -> Self {
         Self { max, waiting: VecDeque::new() }
     }
 
-    /// Peers remembered.
+    /// Returns the number of waiting peers.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether nobody waits.
+    /// Returns `true` if no peer is waiting.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// `thief` asked and got nothing.
+    /// Registers `thief`, whose request found no work.
     pub fn remember(&mut self, thief: &NodeId) {
         self.forget(thief);
         if self.max == 0 {
@@ -61,13 +63,13 @@ impl Lifelines {
         self.waiting.push_back(lifeline);
     }
 
-    /// `node` does not wait any more.
+    /// Removes `node` from the list.
     pub fn forget(&mut self, node: &NodeId) {
         self.waiting.retain(|lifeline| lifeline.thief != *node);
     }
 
-    /// The peers to tell that jobs can be had, with how many: no more peers than the `jobs` that can be
-    /// stolen at all, the longest waiting first, and each for what `stealable` says it can get.
+    /// Returns the peers to hint, longest waiting first, each with its job count from `stealable`.
+    /// At most `jobs` peers are returned, where `jobs` is the total number of stealable jobs.
     pub fn hints(
         &mut self,
         now: Instant,
@@ -90,9 +92,9 @@ impl Lifelines {
     }
 }
 
-/// The peers that the node at `me` of the sorted `ids` registers with: those 1, 2, 4, .. places on,
-/// around. `ceil(log2 n)` of them, one at least if there is anyone else; the graph is connected, and
-/// work from anywhere reaches everyone in as many hops.
+/// Returns the peers that the node at index `me` of the sorted `ids` registers with: those at
+/// offsets 1, 2, 4 and so on, wrapping around. There are `ceil(log2 n)` of them, and work can reach
+/// any node in that many hops.
 pub fn lifelines_of(me: usize, ids: &[NodeId]) -> Vec<NodeId> {
     let n = ids.len();
     let mut step = 1;
@@ -115,7 +117,7 @@ mod tests {
         (0..n).map(|i| node(&format!("n{i:03}"))).collect()
     }
 
-    /// To peers that run everything.
+    /// Returns the peers to hint, assuming that each can run every job.
     fn hints(lifelines: &mut Lifelines, now: Instant, jobs: u32) -> Vec<NodeId> {
         let hints = lifelines.hints(now, jobs, |_| jobs);
         hints.into_iter().map(|(node, _)| node).collect()

@@ -4,8 +4,8 @@
 //! rules around them: which new jobs are inserted already claimed, which job runs next, which jobs
 //! are offered to a thief and how the offer ends, and when the node requests more work.
 //!
-//! A claim is always in exactly one place: in the deque, in a filling chunk, in transit to a thief,
-//! with an executor, or dropped because another node owns it.
+//! A claim is always in exactly one location: in the deque, in a filling chunk, in transit to a
+//! thief, with an executor, or dropped because another node owns it.
 
 pub(crate) mod affinity;
 mod budget;

@@ -8,18 +8,19 @@ use crate::jobs::nudge::Nudge;
 use crate::limits::NUDGE_PAUSE;
 use crate::time::Instant;
 
-/// The peers that were nudged less than [`NUDGE_PAUSE`] ago. A first cause nudges at once; all causes
-/// during the pause make at most two nudges at its end, which begin a pause of their own.
+/// The peers that were nudged less than [`NUDGE_PAUSE`] ago. The first nudge to a peer is sent at
+/// once. Nudges during the pause are merged into at most two, which are sent at its end and start a
+/// new pause.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nudges {
     /// The pending nudges for due jobs and for delayed jobs. Merging them would lose the due time.
     pausing: BTreeMap<NodeId, [Option<Nudge>; 2]>,
-    /// The ends of the pauses, earliest first: all are equally long.
+    /// The end of each pause. The queue is sorted, because all pauses are equally long.
     ends: VecDeque<(Instant, NodeId)>,
 }
 
 impl Nudges {
-    /// The store has jobs for `node`. Returns whether to nudge it now.
+    /// Records that the store has jobs for `node`. Returns whether to nudge it now.
     pub(super) fn cause(&mut self, now: Instant, node: &NodeId, nudge: Nudge) -> bool {
         if let Some(pending) = self.pausing.get_mut(node) {
             let again = &mut pending[usize::from(!nudge.due_in.is_zero())];
@@ -30,12 +31,12 @@ impl Nudges {
         true
     }
 
-    /// When the next pause ends.
+    /// Returns when the next pause ends.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.ends.front().map(|(end, _)| *end)
     }
 
-    /// Ends the pauses that are over; returns whom to nudge now.
+    /// Ends the expired pauses, and returns the nudges to send.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<(NodeId, Nudge)> {
         let mut nudged = Vec::new();
         while let Some((_, node)) = self.ends.pop_front_if(|(end, _)| *end <= now) {

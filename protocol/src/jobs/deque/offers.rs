@@ -22,7 +22,7 @@ use crate::wire::stream::{Offer, OfferedJob};
 pub struct Settled {
     /// Jobs that this node holds again.
     pub returned: Vec<Entry>,
-    /// How many the thief has.
+    /// The number of jobs that the thief took.
     pub gone: usize,
 }
 
@@ -30,23 +30,25 @@ pub struct Settled {
 struct Standing {
     thief: Owner,
     entries: Vec<Entry>,
-    /// When it is to be retaken; none while that is in flight.
+    /// When to retake the offer, or `None` while the retake is in flight.
     deadline: Option<Instant>,
 }
 
-/// The offers in transit. Bounded by the deque that they come from: each holds a job at least.
+/// The offers in transit. The deque's capacity bounds their number, because each has at least one
+/// job.
 #[derive(Clone, Debug, Default)]
 pub struct InTransit {
     last_offer: u64,
     offers: BTreeMap<u64, Standing>,
     deadlines: BTreeSet<(Instant, u64)>,
-    /// In how many offers each job is: more than one when a claim was lost and won again meanwhile.
+    /// The number of offers that contain each job. It exceeds 1 if the node lost the claim and
+    /// claimed the job again.
     offered: HashMap<JobId, usize>,
     jobs: usize,
 }
 
 impl InTransit {
-    /// Jobs in transit.
+    /// Returns the number of jobs in transit.
     pub fn jobs(&self) -> usize {
         self.jobs
     }
@@ -56,12 +58,13 @@ impl InTransit {
         self.offered.contains_key(job)
     }
 
-    /// When the next offer expires.
+    /// Returns when the next offer expires.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|&(deadline, _)| deadline)
     }
 
-    /// Takes up what is offered to `thief` until `deadline`; returns the offer's number, from 1.
+    /// Records an offer to `thief` that expires at `deadline`. Returns the offer's number, starting
+    /// at 1.
     pub fn offer(&mut self, thief: Owner, entries: Vec<Entry>, deadline: Instant) -> u64 {
         self.last_offer += 1;
         self.jobs += entries.len();
@@ -74,7 +77,8 @@ impl InTransit {
         self.last_offer
     }
 
-    /// The thief got `taken` and nothing else. None when the offer does not stand, or not for it.
+    /// Settles an offer of which the thief took exactly `taken`. Returns `None` if the offer is not
+    /// open, or was made to another thief.
     pub fn settle(&mut self, thief: &Owner, offer: u64, taken: &[JobId]) -> Option<Settled> {
         let standing = self.offers.get(&offer).filter(|o| o.thief == *thief)?;
         let deadline = standing.deadline?;
@@ -83,7 +87,7 @@ impl InTransit {
         self.end(offer, |entry| (!taken.contains(&entry.job.spec.id)).then_some(entry))
     }
 
-    /// An offer that has expired, and is now being retaken.
+    /// Returns the next expired offer, and marks it as being retaken.
     pub fn expire(&mut self, now: Instant) -> Option<(u64, Vec<Claim>)> {
         let &(deadline, offer) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         self.deadlines.remove(&(deadline, offer));
@@ -92,7 +96,8 @@ impl InTransit {
         Some((offer, standing.entries.iter().map(|entry| entry.job.claim()).collect()))
     }
 
-    /// The retake of `offer` is done: this node holds `held` again. None when it was not in flight.
+    /// Completes the retake of `offer`, which recovered `held`. Returns `None` if no such retake
+    /// was in flight.
     pub fn retaken(&mut self, offer: u64, held: &[Claim]) -> Option<Settled> {
         self.offers.get(&offer).filter(|o| o.deadline.is_none())?;
         let held: HashMap<JobId, FencingToken> = held.iter().map(|c| (c.job, c.token)).collect();
@@ -102,7 +107,7 @@ impl InTransit {
         })
     }
 
-    /// The retake of `offer` could not be done: it is due again at `retry`.
+    /// Records that the retake of `offer` failed, and schedules another at `retry`.
     pub fn retake_failed(&mut self, offer: u64, retry: Instant) {
         if let Some(standing) = self.offers.get_mut(&offer).filter(|o| o.deadline.is_none()) {
             standing.deadline = Some(retry);
@@ -135,12 +140,12 @@ impl InTransit {
     }
 }
 
-/// What an encoded whole job has beside its arguments, at most: ids, numbers and tags, four names,
-/// the key.
+/// The maximum encoded size of a job without its arguments: ids, numbers, tags, four names and the
+/// key.
 const JOB_BYTES: usize = 128 + 4 * NAME_BYTES_MAX + KEY_BYTES_MAX;
 
-/// The frame that offers `jobs`. Jobs with large arguments, and those past the budget of whole jobs,
-/// are named only.
+/// Builds the frame that offers `jobs`. A job is sent by reference if its arguments are large or
+/// the inline budget is used up.
 pub(crate) fn offer_frame(
     seq: u32,
     offer: u64,
@@ -196,10 +201,10 @@ mod tests {
         let large = |n: usize| claimed(JobSpec { arguments: "x".repeat(n).into(), ..spec(2) }, 7);
         let at_most = large(INLINE_ARGUMENT_BYTES_MAX);
         let over = large(INLINE_ARGUMENT_BYTES_MAX + 1);
-        // What a job has in place of its handler's options is read from the store.
+        // A job that overrides its handler's options is read from the store.
         let overrides = Overrides { retry: None, timeout: Some(Duration::from_secs(1)) };
         let tuned = claimed(JobSpec { overrides, ..spec(3) }, 7);
-        // So is whether one is to be begun alone.
+        // A crash suspect is also read from the store.
         let suspect = ClaimedJob { is_suspect: true, ..job(4) };
         let jobs = vec![job(1), at_most.clone(), over.clone(), tuned.clone(), suspect.clone()];
         let offer = offer_frame(3, 4, jobs, Duration::from_secs(5), None);

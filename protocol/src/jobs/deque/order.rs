@@ -9,7 +9,7 @@
 //!    `front_every`-th such pop takes the oldest job instead, so a flood of high-priority jobs
 //!    cannot starve it. The first high-priority jobs after a quiet period are never delayed by this
 //!    rule.
-//! 2. Within the highest priority, the tenant whose turn it is ([`tenants`](super::tenants)) is
+//! 2. Within the highest priority, the next tenant in the rotation ([`tenants`](super::tenants)) is
 //!    chosen. If its oldest job has waited for `front_age_max`, that job runs, so a backlog is
 //!    processed first in, first out.
 //! 3. Otherwise the tenant's newest owned job runs, or failing that its newest job. This keeps
@@ -23,7 +23,7 @@
 //! that are deferred, during a [`Hold`] or to leave room for others ([`Shares`]).
 //!
 //! [`Deque::steal_where`] takes non-owned jobs before owned ones. Within each group it takes the
-//! job that the mesh should run next: highest priority first, then one job per tenant in turn,
+//! job that the mesh should run next: highest priority first, then round-robin among tenants,
 //! oldest first. It never takes pinned jobs, or jobs whose handler or queue the thief lacks.
 //!
 //! Every operation costs O(log n), plus one step for each limited handler that has queued jobs.
@@ -47,13 +47,13 @@ use crate::time::Instant;
 /// A job in the deque.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The job, and the right to run it.
+    /// The job and its claim.
     pub job: ClaimedJob,
-    /// Whether its key, or without one its acceptance, places it on this node.
+    /// Whether this node owns the job's key or, if there is no key, accepted the job.
     pub owned: bool,
-    /// When it arrived here. A job that was offered and comes back keeps it.
+    /// When the job arrived on this node. A job that returns from an offer keeps this time.
     pub queued_at: Instant,
-    /// Whether it was taken from another node.
+    /// Whether the job was stolen from another node.
     pub stolen: bool,
 }
 
@@ -68,20 +68,21 @@ fn class_of(entry: &Entry) -> usize {
     usize::from(entry.owned) * OWNED + usize::from(entry.job.spec.pinned) * PINNED
 }
 
-/// Claimed jobs in the order described in the module. Unbounded: its keeper has the bound.
+/// Claimed jobs, in the order that the module documentation describes. The dispatcher enforces the
+/// size limit.
 #[derive(Clone, Debug)]
 pub struct Deque {
     front_every: u32,
     front_age_max: Duration,
     classes: [BTreeMap<Place, Entry>; CLASSES],
     by_id: HashMap<JobId, Position>,
-    /// Jobs that may be stolen, by handler and queue: never 0.
+    /// The number of stealable jobs by handler and queue. Entries are removed at 0.
     stealable: BTreeMap<HandlerQueue, usize>,
-    /// The number of those that have a key.
+    /// The number of stealable jobs that have a key.
     keyed: usize,
     /// The number of jobs whose permits are scarce.
     scarce: usize,
-    /// Jobs that were popped, and have not left.
+    /// The jobs that were popped and are still in the executor.
     popped: HashSet<JobId>,
     tenants: Tenants,
     gates: Gates,
@@ -94,9 +95,9 @@ pub struct Deque {
 }
 
 impl Deque {
-    /// An empty deque. Every `front_every`-th pop that would overtake the oldest job takes that (0: none
-    /// does, and low priorities may wait indefinitely); a job that is `front_age_max` old is the next of its priority.
-    /// Tenants and handlers have what `sharing` says.
+    /// Creates an empty deque with the weights and limits of `sharing`. The module documentation
+    /// explains `front_every` and `front_age_max`. If `front_every` is 0, low priorities can
+    /// starve.
     pub fn new(front_every: u32, front_age_max: Duration, sharing: Sharing) -> Self {
         Self {
             front_every,
@@ -116,27 +117,27 @@ impl Deque {
         }
     }
 
-    /// Jobs in it.
+    /// Returns the number of queued jobs.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Jobs in it, of each tenant that has some.
+    /// Iterates over the tenants with queued jobs, and their job counts.
     pub fn depths(&self) -> impl Iterator<Item = (&Tenant, usize)> {
         self.tenants.depths()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if no job is queued.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// Jobs that a thief could get, if it runs them.
+    /// Returns the number of jobs that are not pinned.
     pub fn stealable(&self) -> usize {
         self.classes[0].len() + self.classes[OWNED].len()
     }
 
-    /// Jobs that a thief who runs those that `runs` says could get.
+    /// Returns the number of stealable jobs whose handler and queue satisfy `runs`.
     pub fn stealable_where(&self, runs: impl Fn(&HandlerQueue) -> bool) -> usize {
         let jobs = self.stealable.iter().filter(|(handler, _)| runs(handler));
         jobs.map(|(_, count)| count).sum()
@@ -157,7 +158,7 @@ impl Deque {
         self.classes[0].values().chain(self.classes[OWNED].values())
     }
 
-    /// Whether the job is in it.
+    /// Returns `true` if the job is queued.
     pub fn contains(&self, job: &JobId) -> bool {
         self.by_id.contains_key(job)
     }
@@ -167,13 +168,14 @@ impl Deque {
         self.popped.contains(job)
     }
 
-    /// Jobs that may begin now, as far as limits go.
+    /// Returns the number of queued jobs that no limit blocks.
     pub fn may_begin(&self) -> usize {
         self.tenants.may_begin(&self.gates)
     }
 
-    /// Adds a job. Of two claims to one job the greater token stays. A job replaces an older one with
-    /// its id whatever their tokens are, because that one was deleted and the tokens began again.
+    /// Adds a job. If its id is already queued, the claim with the greater token wins. A job that
+    /// was enqueued later wins regardless, because the earlier job was deleted and the tokens
+    /// restarted.
     pub fn push(&mut self, entry: Entry) {
         if let Some(&held) = self.by_id.get(&entry.job.spec.id) {
             if !entry.supersedes(&self.classes[held.class][&held.place]) {
@@ -209,8 +211,8 @@ impl Deque {
         }
     }
 
-    /// Takes the job that this node should run next; it begins now. None when there is none, or all that are
-    /// here are at a limit.
+    /// Removes the next job to run, and counts it as started. Returns `None` if the deque is empty
+    /// or limits block all jobs.
     pub fn pop(&mut self, now: Instant) -> Option<Entry> {
         self.take_next(now).inspect(|entry| self.enter(now, &entry.job, true))
     }
@@ -292,7 +294,7 @@ impl Deque {
         self.gates.has_any_limits()
     }
 
-    /// Whether the job is of a tenant, handler or queue with limits.
+    /// Returns `true` if the job's tenant, handler or queue has limits.
     pub fn has_limits(&self, job: &JobSpec) -> bool {
         self.limited(job) != Limited::default() || self.gates.has_limits_for(&job.tenant)
     }
@@ -302,8 +304,8 @@ impl Deque {
         self.tenants.has(tenant) || self.gates.is_awaited(tenant)
     }
 
-    /// A job is in the store, to be claimed. Returns whether a limit holds it up; then
-    /// [`Self::take_awaited`] tells when that is over.
+    /// Records that a job waits in the store. Returns `true` if a limit blocks it, in which case
+    /// [`Self::take_awaited`] reports when the limit clears.
     pub fn await_opening(&mut self, job: &JobSpec) -> bool {
         let by_queue = self.gates.await_queue(job.terms.queue.as_ref(), job.priority);
         if !by_queue && self.gates.is_open_for(&job.handler) {
@@ -322,7 +324,7 @@ impl Deque {
         self.gates.begin_claim()
     }
 
-    /// When jobs that are here, or in the store, may begin again, if none leaves before.
+    /// Returns the next time at which a limit or deferral ends by itself.
     pub fn next_deadline(&self) -> Option<Instant> {
         let expiry = self.shares.next_expiry().filter(|_| !self.crowding.is_empty());
         [self.gates.next_deadline(), self.hold.deadline(), expiry].into_iter().flatten().min()
@@ -365,7 +367,7 @@ impl Deque {
         }
     }
 
-    /// Begins a hold if it is the turn of a tenant whose next job is still in the store.
+    /// Begins a pause if the next tenant in the rotation has its job still in the store.
     fn keep_turn(&mut self, now: Instant) {
         while !self.is_holding()
             && let Some((tenant, position, priority)) = self.shares.awaited()
@@ -385,18 +387,18 @@ impl Deque {
         }
     }
 
-    /// Begins a hold if a poll has found a tenant that has no job here. `tenants` are the first of
-    /// those that have jobs of `priority` in the store.
+    /// Begins a pause if a poll has found a tenant that has no job here. `tenants` lists the first
+    /// few tenants with jobs of `priority` in the store.
     pub fn make_way(&mut self, now: Instant, priority: i16, tenants: &[Tenant], capacity: usize) {
         let is_absent = |tenant| !self.tenants.has(tenant) && self.gates.is_open_to(tenant);
-        // A hold can only make room by releasing a tenant's further jobs.
+        // A pause keeps one job per tenant, so it cannot make room if there are too many tenants.
         let can_make_room = self.tenants.depths().count() <= capacity / 2;
         if can_make_room && (tenants.len() >= LISTED_TENANTS_MAX || tenants.iter().any(is_absent)) {
             self.begin_hold(now, priority);
         }
     }
 
-    /// Whether jobs are held back until a claim is answered.
+    /// Returns `true` if the deque is paused until a claim is answered.
     pub fn is_holding(&self) -> bool {
         self.hold.deadline().is_some()
     }
@@ -463,12 +465,12 @@ impl Deque {
         }
     }
 
-    /// Takes up to `max` jobs for a thief, of the handlers that it `runs`.
+    /// Removes up to `max` jobs for a thief, whose handler and queue must satisfy `runs`.
     pub fn steal_where(&mut self, max: usize, runs: impl Fn(&HandlerQueue) -> bool) -> Vec<Entry> {
         self.steal_if(max, |entry| runs(&HandlerQueue::of(&entry.job.spec)))
     }
 
-    /// Takes up to `max` jobs for a thief, of those that it may have.
+    /// Removes up to `max` stealable jobs that satisfy `may_have`.
     pub fn steal_if(&mut self, max: usize, may_have: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let mut jobs = Vec::new();
         for class in [0, OWNED] {
@@ -479,7 +481,8 @@ impl Deque {
         jobs.into_iter().map(|slot| self.remove(slot)).collect()
     }
 
-    /// Takes the newest jobs that a limit holds up: half of them, but `least` if there are as many, else none.
+    /// Removes the newer half of the jobs that a limit blocks, and at least `least`. Removes none
+    /// if fewer are blocked.
     pub fn pop_held_up(&mut self, least: usize) -> Vec<Entry> {
         let held_up = self.len() - self.may_begin();
         if held_up < least.max(1) {
@@ -493,7 +496,8 @@ impl Deque {
         let mut jobs: Vec<Position> = jobs.collect();
         jobs.sort_unstable_by_key(|job| Reverse(job.place.1));
         if self.is_holding() {
-            // The store's round has passed these tenants, so each keeps its oldest job.
+            // The store's claim rotation has already passed these tenants, so each keeps its oldest
+            // job.
             let mut kept = BTreeSet::new();
             jobs.reverse();
             jobs.retain(|job| {
@@ -517,13 +521,13 @@ impl Deque {
         first.map(|place| place.0.0).max()
     }
 
-    /// The lowest priority of all.
+    /// Returns the lowest priority of all jobs.
     pub fn lowest(&self) -> Option<i16> {
         let last = self.classes.iter().filter_map(|class| class.keys().next_back());
         last.map(|place| place.0.0).min()
     }
 
-    /// Takes the newest job of the lowest priority, if that is below `priority`: it gives way.
+    /// Removes the newest job of the lowest priority, if that is below `priority`.
     pub fn pop_below(&mut self, priority: i16) -> Option<Entry> {
         let last = |class: usize| {
             let place = self.classes[class].keys().next_back();
@@ -533,14 +537,14 @@ impl Deque {
         (lowest.place.0.0 < priority).then(|| self.remove(lowest))
     }
 
-    /// Takes a job that gives way to one of `tenant` at `priority`: a lower priority, or one of a tenant that
-    /// has more jobs here than its share.
+    /// Removes a job to make room for one of `tenant` at `priority`. The removed job has a lower
+    /// priority, or belongs to a tenant with more than its share of the deque.
     pub fn pop_for(&mut self, tenant: &Tenant, priority: i16) -> Option<Entry> {
         let excess = |deque: &Self| deque.tenants.excess_over(tenant, priority);
         self.pop_below(priority).or_else(|| excess(self).map(|job| self.remove(job)))
     }
 
-    /// Takes the jobs that `is_so` says.
+    /// Removes the matching jobs.
     pub fn take_where(&mut self, is_so: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let jobs = self.classes.iter().enumerate().flat_map(|(class, jobs)| {
             let jobs = jobs.iter().filter(|(_, entry)| is_so(entry));
@@ -550,7 +554,7 @@ impl Deque {
         jobs.into_iter().map(|job| self.remove(job)).collect()
     }
 
-    /// Takes everything, oldest first.
+    /// Removes all jobs, oldest first.
     pub fn drain(&mut self) -> Vec<Entry> {
         let mut slots: Vec<Position> = self.by_id.values().copied().collect();
         slots.sort_unstable_by_key(|slot| slot.place.1);
@@ -580,7 +584,7 @@ impl Deque {
     }
 }
 
-/// The accounts of chunks, whose jobs wait in [`Gathering`](super::gathering::Gathering).
+/// Accounting for chunks, whose jobs wait in [`Gathering`](super::gathering::Gathering).
 impl Deque {
     /// Charges the limits that count each job of a chunk.
     pub(super) fn join_chunk(&mut self, now: Instant, job: &JobSpec) {
@@ -633,7 +637,7 @@ impl Deque {
         places.into_iter().map(|(_, (_, id))| id).collect()
     }
 
-    /// Takes a job out of turn, if it is wanted and no limit holds it up.
+    /// Removes a specific job, if it satisfies `is_wanted` and no limit blocks it.
     pub(super) fn take_if(
         &mut self,
         job: &JobId,
@@ -810,7 +814,7 @@ mod tests {
         deque.push_sorted((1..=6).map(|n| of_tenant(n, 0)).collect());
         deque.push_sorted(vec![of_tenant(7, 1), of_tenant(8, 1), of_tenant(9, 2)]);
         assert_eq!(popped(&mut deque, at_ms(9)), [6, 8, 9, 5, 7, 4, 3, 2, 1]);
-        // One that comes with a job whenever it has had a turn gains nothing by it.
+        // A tenant gains nothing by rejoining with one job at a time.
         deque.push_sorted((11..=14).flat_map(|n| [of_tenant(n, 0), of_tenant(4 + n, 1)]).collect());
         let mut order = Vec::new();
         for n in 20..26 {
@@ -841,7 +845,8 @@ mod tests {
         Limits { concurrency: Some(concurrency), rate: None }
     }
 
-    /// "a" has weight 1, "b" 3; "c" may have one job at once, the handler "two" may have two.
+    /// Returns settings with weights of 1 for "a" and 3 for "b", and concurrency limits of 1 for
+    /// "c" and 2 for the handler "two".
     fn shared() -> Sharing {
         let options = TenantOptions::new;
         let named = [(tenant(1), options().weight(3)), (tenant(2), options().concurrency(1))];
@@ -856,7 +861,7 @@ mod tests {
         let mut of = || deque.pop(at_ms(30)).unwrap().job.spec.tenant.as_str().to_owned();
         let order: String = (0..9).map(|_| of()).collect();
         assert_eq!(order, "bbbabbbab");
-        // One that was away has no credit: it waits as if it had just had its turn.
+        // A tenant gains nothing from being idle. It waits as if it had just been served.
         deque.drain();
         deque.push_sorted(vec![of_tenant(30, 1), of_tenant(31, 1), of_tenant(32, 0)]);
         assert_eq!(popped(&mut deque, at_ms(40)), [31, 30, 32]);
@@ -913,7 +918,8 @@ mod tests {
         ]
     }
 
-    /// The rules of the module's text, by sorting everything each time.
+    /// A reference model that implements the documented rules by sorting all jobs on every
+    /// operation.
     #[derive(Default)]
     struct Naive {
         jobs: Vec<Entry>,
@@ -922,7 +928,7 @@ mod tests {
     }
 
     impl Naive {
-        /// The places of the jobs that no limit holds up.
+        /// Iterates over the indices of the jobs that no limit blocks.
         fn may_begin(&self) -> impl Iterator<Item = usize> {
             let begun = |is: &dyn Fn(&Entry) -> bool| self.popped.iter().filter(|e| is(e)).count();
             let c_is_open = begun(&|e| e.job.spec.tenant == tenant(2)) < 1;
@@ -1032,7 +1038,7 @@ mod tests {
             }
         }
 
-        /// The flood that starves: at each pop a newer, hotter job of a higher priority arrives.
+        /// Tries to starve a job by adding a newer, owned job of a higher priority before each pop.
         #[test]
         fn no_job_waits_indefinitely(older in 0u64..20, k in 1u32..10) {
             let mut deque = deque(k, NEVER);

@@ -1,14 +1,15 @@
-//! Keeps a node from wasting the places of mesh-wide limits.
+//! Keeps a node from wasting the permits of mesh-wide limits.
 //!
-//! A claimed job holds a place under each of its limits, whether or not it has a slot. So a node that
-//! meets such jobs claims only what it will start soon, releases a job that waits longer, and claims
-//! again as soon as it frees a scarce place.
+//! A claimed job holds a permit of each of its limits, whether or not it has a slot. A node that
+//! encounters such jobs therefore claims only as many as it will start soon, releases a job that
+//! waits longer, and claims again as soon as it frees a scarce permit.
 //!
-//! A claim leaves a place to an earlier job in a lane that only other nodes serve, a *rival*. Those
-//! nodes may have no slot for it, so a lane that leaves its place unused is overtaken for a while.
+//! A claim leaves a permit to a *rival*, an earlier job in a lane that only other nodes serve.
+//! Those nodes may have no slot for the rival, so a lane that leaves its permit unused is overtaken
+//! for a while.
 //!
-//! A node that skips a tenant cannot tell whether that tenant's jobs are next, so it regularly offers
-//! a freed place to its peers before it claims again.
+//! A node that skips a tenant cannot tell whether that tenant's jobs are next, so it regularly
+//! offers a freed permit to its peers before it claims again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,24 +25,25 @@ use crate::limits::{
 use crate::queue::HandlerQueue;
 use crate::time::Instant;
 
-/// The kinds of place, the more restrictive first, and how long their jobs may wait for a slot.
+/// How long a job may wait for a slot with each kind of permit, most restrictive first.
 const WAITS: [(Permit, Duration); 2] =
     [(Permit::Scarce, SCARCE_WAIT_MAX), (Permit::Spare, SPARE_WAIT_MAX)];
 
-/// Returns when a queued job has to give up its places, or `None` if it holds none.
+/// Returns when a queued job has to release its permits, or `None` if it holds none.
 pub(super) fn deadline(entry: &Entry) -> Option<Instant> {
     wait_max(entry.job.permit).map(|wait| entry.queued_at + wait)
 }
 
-/// Returns how long an unstarted job may hold such places.
+/// Returns how long an unstarted job may hold this kind of permit.
 pub(super) fn wait_max(permit: Permit) -> Option<Duration> {
     WAITS.iter().find(|(kind, _)| *kind == permit).map(|(_, wait)| *wait)
 }
 
-/// A rival that was left a place.
+/// The state of a rival to which a claim has left a permit.
 #[derive(Clone, Copy, Debug, Default)]
 struct Yield {
-    /// The checks that found the place unused. At [`RIVAL_CHECKS`], the lane is overtaken.
+    /// The number of checks that found the permit unused. At [`RIVAL_CHECKS`], the lane is
+    /// overtaken.
     checks: u32,
     /// When the next check counts, or when the overtaking ends.
     until: Instant,
@@ -53,22 +55,24 @@ impl Yield {
     }
 }
 
-/// What a node knows of the places that it holds, frees and leaves to others.
+/// Tracks the permits that a node holds, frees and leaves to other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
-    /// When a claim last brought each kind of [`WAITS`], unless later claims have long brought none.
+    /// When a claim last returned each kind of permit in [`WAITS`]. Cleared once claims have
+    /// returned only other jobs for `LIMITED_FOR`.
     seen_at: [Option<Instant>; 2],
-    /// Whether a job has given up its place, and no handler has returned since.
+    /// Whether a job has released its permit for lack of a slot, and no handler has returned since.
     is_stalled: bool,
-    /// The highest priority that the node has released or has not claimed because of that.
+    /// The highest priority that the node has released or left unclaimed while stalled.
     deferred: Option<i16>,
-    /// The scarce places that were freed since the last claim, and their jobs' highest priority.
+    /// The number of scarce permits freed since the last claim, and their jobs' highest priority.
     freed: Option<(usize, i16)>,
-    /// When to offer a place to the peers, if the node has skipped a tenant at every handover since.
+    /// When to offer a permit to the peers. Cleared by any handover at which the node skips no
+    /// tenant.
     offer_at: Option<Instant>,
-    /// No queued job has an earlier [`deadline`].
+    /// A lower bound on the [`deadline`] of every queued job.
     check_at: Option<Instant>,
-    /// By lane and job. A lane that uses its places has a new rival each time.
+    /// The rivals by lane and job. A lane that uses its permits has a new rival each time.
     rivals: BTreeMap<(HandlerQueue, u64), Yield>,
 }
 
@@ -104,7 +108,8 @@ impl Places {
         self.check_at = deadlines.chain(self.check_at).min();
     }
 
-    /// Returns `true` if a queued job may have passed its [`deadline`]. The others must be watched again.
+    /// Returns `true` if a queued job may have passed its [`deadline`]. The caller must then call
+    /// `watch` for the remaining jobs.
     pub(super) fn take_check(&mut self, now: Instant) -> bool {
         self.check_at.take_if(|at| *at <= now).is_some()
     }
@@ -113,14 +118,14 @@ impl Places {
         self.check_at
     }
 
-    /// Notes that a job has given up its places for lack of a slot.
+    /// Records that a job has released its permits for lack of a slot.
     pub(super) fn stall(&mut self, priority: i16) {
         self.is_stalled = true;
         self.defer(priority);
     }
 
-    /// Returns `true` if a claim for a job of this priority has to wait until a handler returns. The
-    /// job may need a place too, which the node would again hold without a slot.
+    /// Returns `true` if a claim for a job of this priority has to wait until a handler returns.
+    /// The job may need a permit too, which the node would again hold without a slot.
     pub(super) fn defer(&mut self, priority: i16) -> bool {
         self.deferred = self.deferred.max(self.is_stalled.then_some(priority));
         self.is_stalled
@@ -140,18 +145,18 @@ impl Places {
         }
     }
 
-    /// Takes the number of scarce places that were freed, and the highest priority of their jobs.
+    /// Takes the number of scarce permits that were freed, and the highest priority of their jobs.
     pub(super) fn take_freed(&mut self) -> Option<(usize, i16)> {
         self.freed.take()
     }
 
-    /// Returns `true` if the peers get the first chance at the place that was just freed.
+    /// Returns `true` if the peers get the first chance at the permit that was just freed.
     pub(super) fn is_offer_due(&mut self, now: Instant, skips_tenants: bool) -> bool {
         self.offer_at = skips_tenants.then(|| self.offer_at.unwrap_or(now + OFFER_EVERY));
         self.offer_at.take_if(|at| *at <= now).is_some()
     }
 
-    /// Returns the lanes to which a claim leaves no places.
+    /// Returns the lanes to which a claim leaves no permits.
     pub(crate) fn overtaken(&mut self, now: Instant) -> BTreeSet<HandlerQueue> {
         // A claim that reports no rival proves nothing, because it may not have reached the limit.
         let kept = |lane: &Yield| if lane.is_overtaken() { Duration::ZERO } else { RIVAL_MEMORY };
@@ -160,14 +165,16 @@ impl Places {
         overtaken.map(|((lane, _), _)| lane.clone()).collect()
     }
 
-    /// Returns `true` if a claim has just left a place. The next one has to take the oldest jobs, or two
-    /// nodes that prefer their own younger jobs would leave the place to each other.
+    /// Returns `true` if a claim has recently left a permit to a rival. The next claim must then
+    /// take the oldest jobs. Otherwise two nodes that prefer their own newer jobs would keep
+    /// yielding to each other.
     pub(crate) fn is_yielding(&self, now: Instant) -> bool {
         let checks_end = |lane: &Yield| lane.until + RIVAL_CHECK * RIVAL_CHECKS;
         self.rivals.values().any(|lane| !lane.is_overtaken() && now < checks_end(lane))
     }
 
-    /// Notes that a claim has left a place to the job `seq` of a lane, and whether any node serves that.
+    /// Records that a claim has left a permit to the job `seq` of `lane`. `is_served` is whether
+    /// any node serves the lane.
     pub(crate) fn yielded(&mut self, now: Instant, lane: HandlerQueue, seq: u64, is_served: bool) {
         if self.rivals.len() > RIVALS_KEPT {
             let oldest = self.rivals.values().map(|lane| lane.until).min();
@@ -180,7 +187,7 @@ impl Places {
         lane.checks = if is_served { lane.checks + 1 } else { RIVAL_CHECKS };
         lane.until = now + RIVAL_CHECK;
         if lane.is_overtaken() {
-            // The lanes are met one by one, so the first must stay overtaken until the last is.
+            // Claims report rival lanes one at a time, so extend all overtaken lanes together.
             let overtaken = self.rivals.values_mut().filter(|lane| lane.is_overtaken());
             overtaken.for_each(|lane| lane.until = now + RIVAL_OVERTAKEN);
         }

@@ -7,14 +7,14 @@ use crate::id::Tenant;
 use crate::limits::SPILLED_TENANTS_MAX;
 use crate::time::Instant;
 
-/// The highest priority of each tenant that waits there for this node: a later job of the tenant goes there
-/// too, and does not overtake it. Those of other tenants have turns of their own.
+/// The highest priority of each tenant's jobs that wait in the store for this node. The tenant's
+/// later jobs of at most that priority also go to the store. Other tenants are unaffected.
 #[derive(Debug, Default)]
 pub(super) struct Spilled {
     by_tenant: BTreeMap<Tenant, i16>,
-    /// Of tenants that there was no room to remember, which are taken for one.
+    /// The highest priority of all tenants that did not fit into `by_tenant`.
     of_others: Option<i16>,
-    /// When the last insert was answered that left a job there.
+    /// When an insert last left a job in the store.
     pub(super) stored_at: Instant,
 }
 
@@ -29,10 +29,11 @@ impl Spilled {
         }
     }
 
-    /// Nothing that was there `at` that time still is, but of tenants that this says.
+    /// Records that a claim sent at `at` has emptied the store, except for the tenants that satisfy
+    /// `waits`.
     pub(super) fn keep(&mut self, at: Instant, waits: impl Fn(&Tenant) -> bool) {
         if at < self.stored_at {
-            // The nudge for it causes another claim.
+            // A job was stored after the claim was sent. Its nudge causes another claim.
             return;
         }
         self.by_tenant.retain(|tenant, _| waits(tenant));

@@ -16,7 +16,8 @@ pub(super) struct Surplus {
 }
 
 impl Surplus {
-    /// Begins a measurement if one is needed and none runs, or abandons one that is not needed.
+    /// Starts a measurement if `is_needed` and none is running. Cancels the measurement if not
+    /// `is_needed`.
     pub(super) fn watch(&mut self, now: Instant, started: u64, is_needed: bool) {
         self.since = is_needed.then_some(self.since.unwrap_or((now, started)));
     }
@@ -25,9 +26,11 @@ impl Surplus {
         self.since.map(|(at, _)| at + SURPLUS_CHECK_EVERY)
     }
 
-    /// Ends a measurement that is due. Returns the jobs that a per-node limit holds up, and those that
-    /// would not start during another one. Each of the two sets counts only if one of its jobs has waited
-    /// throughout. Its younger jobs then go too, or they would overtake that one.
+    /// Ends a measurement that is due, and returns the jobs to release.
+    ///
+    /// There are two sets: jobs that a per-node limit blocks, and jobs that would not start within
+    /// another interval. A set is returned if any of its jobs has waited for the whole interval.
+    /// Its newer jobs are included, so that they do not overtake that job.
     pub(super) fn take_due(
         &mut self,
         now: Instant,

@@ -14,23 +14,23 @@ use crate::fair::Gates;
 use crate::id::{HandlerName, JobId, QueueName, Tenant};
 use crate::time::Instant;
 
-/// When a job arrived here, then its id, which sorts by when it was made. A job that comes back
-/// from a thief has its old place again.
+/// A job's arrival time, then its id, which sorts by creation time. A job that returns from an
+/// offer keeps its age.
 pub(super) type Age = (Instant, JobId);
 
-/// Within a class: priority, then age.
+/// The sort key of a job within its class: priority, then age.
 pub(super) type Place = (Reverse<i16>, Age);
 
-/// Jobs that are owned or not, and may be stolen or not. Kept apart so that neither an owner's pop
-/// nor a theft ever steps over jobs that are not for it.
+/// The number of job classes: owned or not, and pinned or not. They are stored separately, so that
+/// pops and steals need not skip jobs of the wrong class.
 pub(super) const CLASSES: usize = 4;
 pub(super) const OWNED: usize = 1;
 pub(super) const PINNED: usize = 2;
 
-/// A tenant's position, then a number that puts the earlier of two equal positions first.
+/// A tenant's position, then a sequence number that breaks ties in arrival order.
 type Turn = (u128, u64);
 
-/// Where a job is.
+/// The location of a job in the deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) class: usize,
@@ -51,7 +51,7 @@ fn may_begin(gates: &Gates, of: &Limited) -> bool {
         && of.queue.as_ref().is_none_or(|queue| gates.is_open_in(queue.as_ref()))
 }
 
-/// The jobs of a tenant that one limit holds up, or none; never no job.
+/// A tenant's jobs that are under the same handler and queue limits. Never empty.
 #[derive(Clone, Debug, Default)]
 struct Queue {
     classes: [BTreeSet<Place>; CLASSES],
@@ -59,7 +59,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// The highest priority that it has.
+    /// Returns the highest priority in the queue.
     fn level(&self) -> Option<Reverse<i16>> {
         self.classes.iter().filter_map(|class| class.first()).map(|place| place.0).min()
     }
@@ -82,7 +82,7 @@ impl Queue {
     }
 }
 
-/// The jobs of one tenant, never none.
+/// The jobs of one tenant. Never empty.
 #[derive(Clone, Debug)]
 pub(super) struct TenantJobs {
     queues: BTreeMap<Limited, Queue>,
@@ -97,18 +97,18 @@ impl TenantJobs {
         self.queues.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, queue)| queue)
     }
 
-    /// The highest priority of the jobs that may begin.
+    /// Returns the highest priority of the jobs that may start.
     pub(super) fn level(&self, gates: &Gates) -> Option<Reverse<i16>> {
         self.open(gates).filter_map(Queue::level).min()
     }
 
-    /// Of those the oldest.
+    /// Returns the oldest startable job of the highest priority.
     pub(super) fn oldest(&self, gates: &Gates) -> Option<Position> {
         let level = self.level(gates)?;
         self.open(gates).filter_map(|queue| queue.first(level)).min_by_key(|job| job.place.1)
     }
 
-    /// Of those the newest: an owned one, if there is any.
+    /// Returns the newest startable job of the highest priority, preferring owned jobs.
     pub(super) fn hottest(&self, gates: &Gates) -> Option<Position> {
         let level = self.level(gates)?;
         let newest = |classes: [usize; 2]| {
@@ -118,7 +118,7 @@ impl TenantJobs {
         newest([OWNED, OWNED + PINNED]).or_else(|| newest([0, PINNED]))
     }
 
-    /// The newest job of the lowest priority.
+    /// Returns the newest job of the lowest priority.
     fn coldest(&self) -> Option<Position> {
         let classes = self.queues.values().flat_map(|queue| queue.classes.iter().enumerate());
         let last = |(class, places): (usize, &BTreeSet<Place>)| Some((class, *places.last()?));
@@ -126,7 +126,7 @@ impl TenantJobs {
         coldest.map(|(class, place)| Position { class, place })
     }
 
-    /// The first job of a class after another.
+    /// Returns the next sort key in `class` after the given one, or the first for `None`.
     fn after(&self, class: usize, place: Option<Place>) -> Option<Place> {
         let from = place.map_or(Unbounded, Excluded);
         let next = |queue: &Queue| queue.classes[class].range((from, Unbounded)).next().copied();
@@ -134,22 +134,23 @@ impl TenantJobs {
     }
 }
 
-/// The tenants below their limits that have jobs which one limit holds up, or none.
+/// The rotation for one combination of handler and queue limits. It contains the tenants that have
+/// such jobs and are below their own limits.
 #[derive(Clone, Debug, Default)]
 struct Round {
-    /// The next one first: by its highest priority, then by its turn.
+    /// The tenants in serving order: by highest priority, then by position.
     turns: BTreeSet<(Reverse<i16>, Turn, Tenant)>,
-    /// By their oldest jobs.
+    /// The tenants, ordered by their oldest jobs.
     oldest: BTreeSet<(Age, Tenant)>,
     jobs: usize,
 }
 
-/// The jobs of all tenants, and their turns.
+/// The queued jobs by tenant, and the tenants' rotations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tenants {
     by_tenant: BTreeMap<Tenant, TenantJobs>,
     rounds: BTreeMap<Limited, Round>,
-    /// Numbers the turns.
+    /// The last sequence number used to break ties.
     count: u64,
 }
 
@@ -158,13 +159,13 @@ impl Tenants {
         self.rounds.iter().filter(|(of, _)| may_begin(gates, of)).map(|(_, round)| round)
     }
 
-    /// The tenant whose turn it is, and its jobs.
+    /// Returns the tenant that is next, and its jobs.
     pub(super) fn next(&self, gates: &Gates) -> Option<(&Tenant, &TenantJobs)> {
         let (.., tenant) = self.open(gates).filter_map(|round| round.turns.first()).min()?;
         self.by_tenant.get_key_value(tenant)
     }
 
-    /// The oldest job that may begin.
+    /// Returns the oldest job that may start.
     pub(super) fn oldest(&self, gates: &Gates) -> Option<Position> {
         let (age, tenant) = self.open(gates).filter_map(|round| round.oldest.first()).min()?;
         let mut queues = self.by_tenant.get(tenant)?.queues.values();
@@ -175,7 +176,7 @@ impl Tenants {
         self.by_tenant.iter().map(|(tenant, of_tenant)| (tenant, of_tenant.len))
     }
 
-    /// The tenants that could begin a job, but none of a priority above `priority`.
+    /// Returns the tenants whose highest startable priority is at most `priority`.
     pub(super) fn up_to(&self, priority: i16, gates: &Gates) -> BTreeSet<Tenant> {
         let is_below = |of_tenant: &TenantJobs| {
             of_tenant.level(gates).is_some_and(|level| level.0 <= priority)
@@ -196,12 +197,12 @@ impl Tenants {
         self.by_tenant.contains_key(tenant)
     }
 
-    /// Jobs that may begin.
+    /// Returns the number of jobs that may start.
     pub(super) fn may_begin(&self, gates: &Gates) -> usize {
         self.open(gates).map(|round| round.jobs).sum()
     }
 
-    /// Adds a job. `join` returns the position of a tenant that had none here.
+    /// Adds a job. If it is the tenant's first, `join` is called to get the tenant's position.
     pub(super) fn insert(
         &mut self,
         tenant: &Tenant,
@@ -251,7 +252,7 @@ impl Tenants {
         }
     }
 
-    /// The tenant is below its limits, or not.
+    /// Sets whether the tenant is below its limits.
     pub(super) fn set_open(&mut self, tenant: &Tenant, is_open: bool) {
         self.change(tenant, |_, of_tenant| of_tenant.is_open = is_open);
     }
@@ -261,7 +262,8 @@ impl Tenants {
         (position, self.count)
     }
 
-    /// Changes the jobs of a tenant, and its places in the rounds: as many as it has queues.
+    /// Applies `change` to a tenant, and reinserts the tenant into the rotation of each of its
+    /// queues.
     fn change(&mut self, tenant: &Tenant, change: impl FnOnce(&mut Self, &mut TenantJobs)) {
         let Some(mut of_tenant) = self.by_tenant.remove(tenant) else { return };
         for of in of_tenant.queues.keys() {
@@ -296,18 +298,18 @@ impl Tenants {
         }
     }
 
-    /// The job that gives way to one of `tenant` at `priority`, where somebody has more jobs here than a
-    /// fair share: the newest of the lowest priority of the tenant that has most.
+    /// Returns a job to evict for one of `tenant` at `priority`, if another tenant exceeds its fair
+    /// share. This is the newest, lowest-priority job of the tenant with the most jobs.
     pub(super) fn excess_over(&self, tenant: &Tenant, priority: i16) -> Option<Position> {
         let own = self.by_tenant.get(tenant).map_or(0, |of_tenant| of_tenant.len);
         let most = self.by_tenant.values().max_by_key(|of_tenant| of_tenant.len)?;
-        // One more would make them equal: then neither gives way to the other.
+        // A difference of one job is no reason to evict, because the new job evens it out.
         let job = most.coldest().filter(|_| most.len > own + 1)?;
         (job.place.0.0 <= priority).then_some(job)
     }
 
-    /// The jobs of a class that are `wanted`: by priority, and of one priority the oldest of each tenant, then
-    /// the second of each, and so on. Costs a step a tenant to begin with.
+    /// Iterates over the `wanted` jobs of a class by priority, and within a priority round-robin
+    /// among tenants, oldest first. The setup is linear in the number of tenants.
     pub(super) fn in_turns<'a>(
         &'a self,
         class: usize,
@@ -320,7 +322,7 @@ impl Tenants {
             });
             places.find(&wanted)
         };
-        // The first of all is the greatest here.
+        // `Reverse` turns the max-heap into a min-heap.
         let first = |(nth, of_tenant): (usize, &&TenantJobs)| {
             let (level, age) = next(of_tenant, None)?;
             Some(Reverse((level, 0, age, nth)))

@@ -16,16 +16,16 @@ use crate::time::Instant;
 /// How many poll intervals pass between the polls of a node that is not the poller.
 const FALLBACK_INTERVALS: u32 = 10;
 
-/// What has changed for the jobs of a handler.
+/// A change in whether a handler is served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceChange {
-    /// This number of its jobs waits, and no present member runs it.
+    /// No present member runs the handler, and this many of its jobs are waiting.
     Unserved(HandlerName, u64),
-    /// A member runs it again, or none of its jobs waits any more.
+    /// A member runs the handler again, or none of its jobs is waiting any more.
     Served(HandlerName),
 }
 
-/// When to ask, and what was answered.
+/// Schedules the queries for unserved handlers, and keeps the last result.
 #[derive(Debug, Default)]
 pub struct UnservedWatch {
     known: BTreeMap<HandlerName, u64>,
@@ -34,12 +34,12 @@ pub struct UnservedWatch {
     not_before: Instant,
     /// Whether this node has the lowest name among the present members.
     is_poller: bool,
-    /// The time of the last query, or before the first one, when the members became known.
+    /// The time of the last query. Initially, the time at which the members became known.
     polled_at: Option<Instant>,
 }
 
 impl UnservedWatch {
-    /// There is a reason to ask.
+    /// Requests a query as soon as the rate limit allows.
     pub fn want(&mut self) {
         self.wanted = true;
     }
@@ -55,12 +55,12 @@ impl UnservedWatch {
         self.known.keys().cloned().collect()
     }
 
-    /// A job of `handler` was accepted that nobody can run.
+    /// Records that this node accepted a job of `handler`, which no member can run.
     pub fn accepted(&mut self, handler: &HandlerName) {
         self.wanted |= !self.known.contains_key(handler);
     }
 
-    /// Whether the store is to be asked now; it counts as asked then.
+    /// Returns `true` if a query is due, and marks it as sent.
     pub fn ask(&mut self, now: Instant) -> bool {
         let asks = self.next_deadline().is_some_and(|at| at <= now);
         if asks {
@@ -71,7 +71,7 @@ impl UnservedWatch {
         asks
     }
 
-    /// When [`Self::ask`] says yes next, unless something happens.
+    /// Returns when [`Self::ask`] will next return `true`.
     pub fn next_deadline(&self) -> Option<Instant> {
         let is_frequent = self.is_poller || !self.known.is_empty();
         let every = UNSERVED_EVERY * if is_frequent { 1 } else { FALLBACK_INTERVALS };
@@ -79,7 +79,7 @@ impl UnservedWatch {
         self.wanted.then_some(self.not_before).or(poll).filter(|_| !self.asked)
     }
 
-    /// The store has answered; `None` when it did not.
+    /// Processes the store's reply, which is `None` if the query failed. Returns the changes.
     pub fn answered(&mut self, unserved: Option<Vec<UnservedHandler>>) -> Vec<ServiceChange> {
         self.asked = false;
         let Some(unserved) = unserved else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::report::Serial;
 use crate::job::Claim;
 
-/// When the chunks of a handler are closed.
+/// The limits at which a batch handler's chunk is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRule {
     /// The maximum number of jobs.
@@ -18,7 +18,7 @@ pub struct ChunkRule {
     pub max_wait: Duration,
 }
 
-/// The place of an attempt in its chunk.
+/// The position of an attempt in its chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seat {
     /// Identifies the chunk: the claim of its first job.
@@ -42,7 +42,7 @@ impl Chunks {
         self.0.get(&chunk).into_iter().flatten().copied()
     }
 
-    /// Returns the other jobs of the chunk that `first` names, if it names one.
+    /// Returns the other jobs of the chunk that begins with `first`, if there is such a chunk.
     pub(super) fn followers(&self, first: Serial) -> Vec<Serial> {
         self.jobs(first).filter(|job| *job != first).collect()
     }

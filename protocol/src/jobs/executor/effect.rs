@@ -10,100 +10,103 @@ use crate::job::{AttemptEnd, Claim, ClaimedJob, Recorded};
 use crate::peers::Peers;
 use crate::store::{StoreError, StoreResult};
 
-/// What an executor is told.
+/// An input to the executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// A job to run.
     Run(Assignment),
     /// Unstarted jobs to run in one slot. They spend one credit, which is that of the last job.
     RunChunk(Vec<Assignment>),
-    /// The completions of a [`Report::Handover`] have to go alone: there is no claim, or it has failed.
+    /// Record the completions of a [`Report::Handover`] separately, because there is no claim or
+    /// the claim has failed.
     Record(Vec<Serial>),
     /// The answer to [`Report::Outlasted`]: this number of credits comes back unspent.
     Repaid(usize),
     /// The answer to [`Effect::Start`].
     StartAnswered {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
-        /// Whether it is running now, by the store. False as well where the store never will start it.
+        /// Whether the store has marked the job as running. Also `false` after a permanent store
+        /// error.
         may_run: bool,
     },
-    /// The store did not do what [`Effect::Start`] asks, and may later: it is asked again, unless the node's lease
-    /// is about to end.
+    /// [`Effect::Start`] failed with a transient error. It is retried unless the node is shutting
+    /// down.
     StartFailed {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
     /// A handler is about to be reported as failed, and has logged these events.
     Logged {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
         /// The events, as a JSON array.
         log: Arc<str>,
     },
-    /// A handler that was begun has returned.
+    /// A handler has returned.
     Returned {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
         /// How the attempt ended.
         end: AttemptEnd,
     },
     /// A flow waits, and wants to stay in memory without its slot. [`Effect::Slot`] is the answer.
     Rest {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
-    /// A flow that rests needs a slot again. [`Effect::Slot`] follows when it has one.
+    /// A resident flow needs a slot again. [`Effect::Slot`] follows when it has one.
     Resume {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
-    /// A handler that was begun was dropped, for the lease of its generation is over.
+    /// A running handler was dropped because its generation's lease has expired.
     LeaseRanOut {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
     /// The answer to [`Effect::Finish`].
     FinishAnswered {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
-        /// What the store did.
+        /// The store's response.
         outcome: FinishOutcome,
     },
-    /// The answer to [`Effect::Recall`]: the handler had not begun, and will not. Those that had give none.
+    /// [`Effect::Recall`] succeeded before the handler's first poll. A failed recall has no reply.
     Recalled {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
-    /// A handler keeps its shard from turning.
+    /// A handler is blocking its shard's thread.
     Blocked {
-        /// Which one, counted from 0.
+        /// The shard's index.
         shard: usize,
-        /// By which job.
+        /// The blocking job.
         serial: Serial,
     },
-    /// The shard turns again.
+    /// A shard is no longer blocked.
     Unblocked {
-        /// Which one.
+        /// The shard's index.
         shard: usize,
     },
     /// The other members have changed.
     Peers(Arc<Peers>),
     /// The lease is lost: no handler may be polled again.
     CancelAll,
-    /// Somebody has cancelled the jobs of these claims. May be said again.
+    /// The jobs of these claims have been cancelled. Duplicates are ignored.
     Cancelled(Vec<Claim>),
     /// The store does not have these claims for this node, so their handlers should stop.
     Disowned(Vec<Claim>),
     /// The answer to [`Effect::Unstart`].
     Unstarted {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
-        /// Whether the store has answered. Else it is asked again, unless the node's lease is about to end.
+        /// `false` after a transient error. The request is then retried unless the node is shutting
+        /// down.
         is_done: bool,
     },
-    /// Begin nothing more: what has not begun is the store's again. Somebody waits until no job is here,
-    /// in whatever stage.
+    /// Stops starting jobs, and releases those that are not running yet. [`Effect::Idle`] follows
+    /// once no job remains.
     AwaitIdle,
     /// Stops or resumes starting jobs. During a pause, the jobs that peers can run are released.
     Paused(bool),
@@ -124,7 +127,7 @@ impl Input {
 
     /// Translates the store's response to an [`Effect::Unstart`].
     pub fn of_unstart(serial: Serial, answer: &StoreResult<usize>) -> Self {
-        // What the store will never do ends with the lease.
+        // After a permanent error, the claim is left to end with the lease.
         Self::Unstarted { serial, is_done: !answer.as_ref().is_err_and(StoreError::is_retryable) }
     }
 
@@ -150,16 +153,16 @@ impl Input {
     }
 }
 
-/// What became of an attempt's end in the store.
+/// The outcome of recording an attempt's result in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FinishOutcome {
-    /// It is recorded.
+    /// The result is recorded.
     Recorded,
-    /// The job has a new owner: this end counts no more.
+    /// The job has a new owner, so the result is discarded.
     TooLate,
-    /// The store did not take it, and may later.
+    /// The request failed with a transient error.
     NotYet,
-    /// The store has rejected its batch. The fault may lie with another completion.
+    /// The store has rejected the whole batch. The fault may lie with another completion.
     BatchRejected,
     /// The store has rejected this completion alone, for this reason.
     Rejected(String),
@@ -167,14 +170,14 @@ pub enum FinishOutcome {
     Never,
 }
 
-/// What an executor asks for.
+/// An action that the executor requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send [`Input::Flush`] once the inputs that have already arrived are handled.
     RequestFlush,
     /// Answer a flow's [`Input::Rest`] or [`Input::Resume`].
     Slot {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
         /// Whether the request has taken effect.
         is_granted: bool,
@@ -191,76 +194,78 @@ pub enum Effect {
     /// Begin the job's handler, and poll it while the generation's lease holds;
     /// [`Input::Returned`] or [`Input::LeaseRanOut`] is the answer.
     Begin {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
         /// The job.
         job: Arc<ClaimedJob>,
         /// The generation that holds the claim.
         generation: Generation,
-        /// How long it was in the deque.
+        /// How long the job was in the deque.
         waited: Duration,
-        /// Whether it came from another node's deque.
+        /// Whether the job was stolen from another node.
         stolen: bool,
-        /// The arbiter that it runs on, counted from 0.
+        /// The index of the shard that runs the handler.
         shard: usize,
-        /// Its place in a chunk, whose jobs all begin together on that arbiter.
+        /// The job's position in its chunk. All jobs of a chunk start together on one shard.
         seat: Option<Seat>,
     },
-    /// Take the job's handler back if it has not begun; [`Input::Recalled`] is the answer then.
+    /// Withdraw the job's handler if it has not been polled yet. On success, [`Input::Recalled`] is
+    /// the answer.
     Recall {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
     /// Tell the job's handler that the job is cancelled, and drop it if it does not return soon;
     /// [`Input::Returned`] is the answer either way.
     Cancel {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
-    /// Drop the job's handler. It gives no answer any more.
+    /// Drop the job's handler. There is no answer.
     Abort {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
     },
     /// Record these completions in the store. [`Input::of_ends`] translates the response.
     Finish(Completions),
-    /// Take back the start of a job that was never begun. [`Input::of_unstart`] translates the response.
+    /// Undo the recorded start of a job whose handler never ran. [`Input::of_unstart`] translates
+    /// the response.
     Unstart {
-        /// Which job.
+        /// The job's serial.
         serial: Serial,
-        /// The generation that started it.
+        /// The generation that started the job.
         generation: Generation,
-        /// The claim that it was started by.
+        /// The job's claim.
         claim: Claim,
         /// See [`Unstart::due_for`](crate::store::Unstart::due_for).
         due_for: Option<Duration>,
     },
-    /// Send these to the dispatcher. This is the last effect of a turn.
+    /// Send these reports to the dispatcher. This effect comes after all other pending effects.
     Reports(Vec<Report>),
-    /// An attempt is over, and its end recorded.
+    /// An attempt has finished, and its result is recorded.
     Ended {
         /// The job.
         job: Arc<ClaimedJob>,
-        /// Whether it came from another node's deque.
+        /// Whether the job was stolen from another node.
         stolen: bool,
-        /// How long its handler ran.
+        /// How long the handler ran.
         ran: Duration,
-        /// Its outcome; `None` when it is to be tried again.
+        /// The job's outcome, or `None` if it will run again.
         recorded: Option<Recorded>,
-        /// How long it is until then.
+        /// The delay until the job runs again.
         again_in: Option<Duration>,
-        /// What failed, if anything did.
+        /// The error message, if any.
         error: Option<String>,
-        /// Whether the handler has failed; one that snoozes or is cut off has not.
+        /// Whether the handler failed. A snooze or an abort is not a failure.
         failed: bool,
     },
-    /// Give back a claim that was not started, and will not be started here.
+    /// Release a claim whose job has not started, and will not start on this node.
     Release {
         /// The claim.
         claim: Claim,
-        /// The generation that holds it.
+        /// The generation that holds the claim.
         generation: Generation,
     },
-    /// No job is here: to be told to all who have asked by [`Input::AwaitIdle`].
+    /// The executor holds no more jobs. Notify every sender of [`Input::AwaitIdle`].
     Idle,
 }

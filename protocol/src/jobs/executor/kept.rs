@@ -18,7 +18,7 @@ impl KeptSlots {
         self.0.len()
     }
 
-    /// Keeps the slot of a job that ran for so long.
+    /// Keeps the slot of a finished job for a fraction of its run time `ran`.
     pub(super) fn keep(&mut self, now: Instant, ran: Duration) {
         let until = now + (ran / SLOT_KEPT_DIVISOR).min(SLOT_KEPT_MAX);
         self.0.insert(self.0.partition_point(|other| *other <= until), until);

@@ -1,7 +1,7 @@
 //! Collects an executor's starts and completions until they are sent to the store in batches.
 //!
-//! Starts are sent at the end of the driver's turn. A completion may wait longer, until its own
-//! deadline, so that it shares a round trip with the next starts. All waiting completions are
+//! Starts are sent at the end of the driver's iteration. A completion may wait longer, until its
+//! own deadline, so that it shares a round trip with the next starts. All waiting completions are
 //! always sent together.
 
 use super::report::Serial;

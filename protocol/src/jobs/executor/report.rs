@@ -1,4 +1,4 @@
-//! What the dispatcher and the executor send to each other.
+//! The messages between the dispatcher and the executor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::jobs::pace::Pace;
 use crate::store::attempts::Run;
 use crate::store::{Ended, Finish};
 
-/// The number of a job in one executor: in the order of arrival, never used again.
+/// Identifies a job within one executor. Serials are assigned in arrival order and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Serial(pub u64);
 
@@ -24,13 +24,13 @@ pub struct Assignment {
     pub generation: Generation,
     /// How long the job was in the deque.
     pub waited: Duration,
-    /// Whether it came from another node's deque.
+    /// Whether the job was stolen from another node.
     pub stolen: bool,
-    /// Whether it gets the next slot, and its completion is sent at once.
+    /// Whether the job gets the next slot, and its completion is sent at once.
     pub is_urgent: bool,
-    /// Whether it has spent a credit. Otherwise the executor grants one fewer.
+    /// Whether the job has spent a credit. If not, the executor grants one credit fewer later.
     pub has_credit: bool,
-    /// Whether a limit of this node applies to its tenant, handler or queue.
+    /// Whether a per-node limit applies to the job's tenant, handler or queue.
     pub is_limited: bool,
 }
 
@@ -39,16 +39,16 @@ pub struct Assignment {
 pub struct Left {
     /// The job.
     pub job: Arc<ClaimedJob>,
-    /// Whether it was assigned as urgent.
+    /// Whether the job was assigned as urgent.
     pub is_urgent: bool,
-    /// How long it held a slot, or `None` if it was given back.
+    /// How long the job held a slot, or `None` if it was released without running.
     pub ran: Option<Duration>,
     /// The job in whose name the freed slot was charged: this one, or the last one of its chunk.
     /// `None` while other jobs of its chunk remain.
     pub charged_to: Option<JobId>,
 }
 
-/// The ends of attempts that are recorded together.
+/// The results of attempts that are recorded together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completions {
     /// The jobs, in the order of `ended`.
@@ -59,7 +59,7 @@ pub struct Completions {
     pub runs: Vec<Run>,
     /// The jobs whose retry should run on another node, and that node.
     pub reassigned: Vec<(Claim, NodeId)>,
-    /// Whether they travel with a claim.
+    /// Whether the completions are sent together with a claim.
     pub is_handed_over: bool,
 }
 
@@ -81,7 +81,7 @@ impl Completions {
         self.is_handed_over |= later.is_handed_over;
     }
 
-    /// Returns the store request for them.
+    /// Converts the completions into a store request and its receipt.
     pub fn into_request(self) -> (Receipt, Finish) {
         let Self { serials, ended, runs, reassigned, is_handed_over } = self;
         let ended = ended.into_iter().map(|(claim, disposition)| Ended { claim, disposition });
@@ -89,20 +89,21 @@ impl Completions {
     }
 }
 
-/// What the executor reports to the dispatcher. The reports of one turn are delivered together.
+/// A report from the executor to the dispatcher. The reports of one driver iteration are delivered
+/// together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
     /// The executor has room.
     Credit {
-        /// The number of further jobs that it can take.
+        /// The number of additional credits.
         more: usize,
         /// The jobs that have left since the last such report.
         left: Vec<Left>,
-        /// Its current pace.
+        /// The executor's current pace.
         pace: Pace,
     },
-    /// Jobs take longer than the credits were granted for. The dispatcher returns its unspent ones as
-    /// [`Input::Repaid`](super::Input::Repaid), or it would keep starting jobs that find no slot.
+    /// Jobs are taking longer than estimated. The dispatcher returns its unspent credits as
+    /// [`Input::Repaid`](super::Input::Repaid), so that it stops starting jobs that find no slot.
     Outlasted,
     /// These completions let other jobs start, whose priority is probably `priority`. The dispatcher
     /// sends them to the store with a claim, or returns them as [`Input::Record`](super::Input::Record).
@@ -112,24 +113,25 @@ pub enum Report {
         /// The highest priority of their jobs.
         priority: i16,
     },
-    /// A flow that had left to wait in memory has a slot again. It will leave once more.
+    /// A resident flow has a slot again. It will be reported as having left a second time.
     Resumed(Arc<ClaimedJob>),
-    /// Exactly these kinds of job cannot begin now, because one of each blocks a thread.
+    /// The current set of job kinds that cannot start, because a job of each kind is blocking a
+    /// thread.
     HeldUp(HeldUp),
     /// Whether a suspect is running alone, or is waiting to. It is sent only if the node has peers.
     Isolating(bool),
-    /// The store has a job again, or will have.
+    /// A job in the store has become claimable, or will after a delay.
     Requeued(Nudge),
-    /// A place under a mesh-wide limit is free, for which no job was known to wait.
+    /// A permit of a mesh-wide limit was freed, and no job was known to be waiting for it.
     PlaceFreed,
-    /// An attempt has succeeded or failed, and its end is recorded.
+    /// An attempt has succeeded or failed, and its result is recorded.
     Attempt {
         /// The job.
         job: Arc<JobSpec>,
-        /// Whether it failed.
+        /// Whether the attempt failed.
         has_failed: bool,
     },
-    /// A job's retry was moved to this node.
+    /// A job's retry was moved to the given node.
     ///
     /// The job is included if the retry is its last attempt.
     Moved(NodeId, Nudge, Option<Arc<JobSpec>>),

@@ -14,7 +14,7 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct Residents {
     all: BTreeSet<Serial>,
-    /// Those that wait for a slot, and since when, oldest first.
+    /// The resident flows that wait for a slot, and since when, oldest first.
     resuming: VecDeque<(Instant, Serial)>,
 }
 
@@ -27,7 +27,8 @@ impl Residents {
         self.all.contains(&serial)
     }
 
-    /// A resident flow would keep its place under a mesh-wide limit, and a crash uses up its attempt.
+    /// Returns `true` if the flow may become resident. It may not if it holds a permit, which it
+    /// would keep, or is on its last attempt, which a crash would use up.
     pub(super) fn has_room_for(&self, job: &ClaimedJob, slots: usize) -> bool {
         self.all.len() < slots.saturating_mul(RESIDENTS_PER_SLOT)
             && job.permit == Permit::None

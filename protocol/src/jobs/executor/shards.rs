@@ -23,17 +23,18 @@ pub(super) struct Shards(Vec<Shard>);
 #[derive(Clone, Debug, Default)]
 struct Shard {
     running: usize,
-    /// The job that blocks it.
+    /// The job that is blocking the shard.
     blocked_by: Option<Arc<JobSpec>>,
 }
 
 impl Shards {
-    /// `n` shards, one at least.
+    /// Creates `n` shards, and at least one.
     pub(super) fn new(n: usize) -> Self {
         Self(vec![Shard::default(); n.max(1)])
     }
 
-    /// The shards of `tenant`: half of all, for of that many there are most choices.
+    /// Returns the shards of `tenant`. Each tenant gets half, which maximizes the number of
+    /// distinct subsets.
     pub(super) fn of(&self, tenant: &Tenant) -> Vec<usize> {
         let name = tenant.as_str().as_bytes();
         let mut shards: Vec<usize> = (0..self.0.len()).collect();
@@ -42,13 +43,13 @@ impl Shards {
         shards
     }
 
-    /// Where a job begins; `None` while it has to wait.
+    /// Returns the shard on which to start a job, or `None` if the job has to wait.
     pub(super) fn choose(&self, job: &JobSpec) -> Option<usize> {
         let blocking = || self.0.iter().filter_map(|shard| shard.blocked_by.as_ref());
         let free = self.0.len() - blocking().count();
         let blocks_one = blocking().any(|by| by.tenant == job.tenant);
         if free == 0 || (free == 1 && blocks_one) {
-            // The last one is for others.
+            // The last unblocked shard is kept for other tenants.
             return None;
         }
         let idlest = |shards: &mut dyn Iterator<Item = usize>| {
@@ -64,18 +65,18 @@ impl Shards {
         })
     }
 
-    /// Whether any turns.
+    /// Returns `true` if any shard is not blocked.
     pub(super) fn is_any_free(&self) -> bool {
         self.0.iter().any(|shard| shard.blocked_by.is_none())
     }
 
-    /// Whether any does not.
+    /// Returns `true` if any shard is blocked.
     pub(super) fn is_any_blocked(&self) -> bool {
         self.0.iter().any(|shard| shard.blocked_by.is_some())
     }
 
-    /// The kinds of job, by tenant and handler, that block their shards and cannot begin on another, while
-    /// others can.
+    /// Returns the pairs of tenant and handler that block a shard and may not use another. The set
+    /// is empty if all shards are blocked.
     pub(super) fn held_up(&self) -> HeldUp {
         let blocking = self.0.iter().filter_map(|shard| shard.blocked_by.as_ref());
         let held_up = blocking.filter(|job| self.is_any_free() && self.choose(job).is_none());
@@ -90,12 +91,12 @@ impl Shards {
         self.0[shard].running -= 1;
     }
 
-    /// A job blocks the shard; returns whether that is new.
+    /// Marks the shard as blocked by `job`. Returns `true` if it was not blocked before.
     pub(super) fn block(&mut self, shard: usize, job: Arc<JobSpec>) -> bool {
         self.0[shard].blocked_by.replace(job).is_none()
     }
 
-    /// The shard turns again.
+    /// Marks the shard as no longer blocked.
     pub(super) fn unblock(&mut self, shard: usize) {
         self.0[shard].blocked_by = None;
     }

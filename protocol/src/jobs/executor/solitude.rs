@@ -1,16 +1,18 @@
-//! Runs jobs in isolation if they are suspected of having crashed a node.
+//! Gives an exclusive run to each job that is suspected of having crashed a node.
 //!
 //! A crash does not reveal which started job caused it, so all of them become suspects. A suspect
 //! is next started when no other job is started, and no other job starts while it runs. The store
 //! decides from its rows whether a job ran alone, so the start commits must wait, not just the
 //! handlers.
 //!
-//! Most crashes are not caused by a job (a kill, a power failure) and leave one suspect per slot.
-//! Short suspects run alone one after another and are cleared. But no job can run alone while a
-//! long job is running, and if each suspect waited for it separately, the node would fill only one
-//! slot per [`SOLITUDE_MAX`]. So once one job's wait times out, all waiting jobs start together,
-//! and isolation is suspended until they and the jobs already running have finished. A crash during
-//! that time is charged to none of them, because none ran alone. Their attempt limits still apply.
+//! Most crashes, such as a kill or a power failure, are not caused by a job, and leave one suspect
+//! per slot. Short suspects run alone one after another and are cleared. But no job can run alone
+//! while a long job is running, and if each suspect waited for it separately, the node would fill
+//! only one slot per [`SOLITUDE_MAX`].
+//!
+//! So once one job's wait times out, all waiting jobs start together, and exclusive runs are
+//! suspended until they and the jobs already running have finished. A crash during that time is
+//! charged to none of them, because none ran alone. Their attempt limits still apply.
 //!
 //! Invariant: a suspect delays other jobs by at most [`SOLITUDE_MAX`] before it starts, and by at
 //! most the same again afterwards. No job waits longer than [`SOLITUDE_TOTAL_MAX`] for all suspects
@@ -22,32 +24,33 @@ use super::shards::Shards;
 use crate::limits::{SOLITUDE_MAX, SOLITUDE_TOTAL_MAX};
 use crate::time::Instant;
 
-/// Whether anybody is to be alone.
+/// The state of an executor's exclusive runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Solitude {
     #[default]
     Nobodys,
-    /// The first in line is a suspect, and waits for those that were started before it.
+    /// The first waiting job is a suspect, and waits for the started jobs to finish.
     Awaited { until: Instant },
-    /// This suspect was started alone.
+    /// The suspect `by` is running alone.
     Kept { by: Serial, until: Instant },
-    /// Somebody has waited unsuccessfully: nobody waits again before all up to this one have left.
+    /// A wait has timed out. Exclusive runs are suspended until all jobs up to `last` have left.
     GivenUp { last: Serial },
 }
 
-/// The first in line.
+/// The first job in the executor's waiting queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct First {
     pub(super) serial: Serial,
-    /// When it came.
+    /// When the job arrived.
     pub(super) since: Instant,
     pub(super) is_suspect: bool,
-    /// For a suspect, whether any other job is started, in whatever stage.
+    /// For a suspect, whether any other job is past the waiting phase.
     pub(super) is_any_here: bool,
 }
 
 impl Solitude {
-    /// Jobs have left; of those that are still here, in line or not, `oldest` came first.
+    /// Ends an exclusive run or a suspension once its jobs have left. `oldest` is the oldest job
+    /// still in the executor.
     pub(super) fn follow(&mut self, oldest: Option<Serial>) {
         let (Self::Kept { by: last, .. } | Self::GivenUp { last }) = *self else { return };
         if oldest.is_none_or(|oldest| oldest > last) {
@@ -55,7 +58,7 @@ impl Solitude {
         }
     }
 
-    /// Whether the first in line may be started now. `last` is the last in line.
+    /// Returns `true` if the first waiting job may start now. `last` is the last waiting job.
     pub(super) fn admits(
         &mut self,
         now: Instant,
@@ -75,7 +78,8 @@ impl Solitude {
         self.leaves_room(now, last, shards)
     }
 
-    /// Whether others may begin beside what is here. `last` is the last of them.
+    /// Returns `true` if the waiting jobs up to `last` may start alongside the current ones. Gives
+    /// up an exclusive run that has timed out.
     pub(super) fn leaves_room(&mut self, now: Instant, last: Serial, shards: &Shards) -> bool {
         if matches!(self, Self::Nobodys | Self::GivenUp { .. }) {
             return true;
@@ -92,7 +96,7 @@ impl Solitude {
         matches!(self, Self::Awaited { .. } | Self::Kept { .. })
     }
 
-    /// When the first in line, which was not admitted, is to be looked at again, whatever happens until then.
+    /// Returns when the pending or current exclusive run times out.
     pub(super) fn poll_timeout(&self, shards: &Shards) -> Option<Instant> {
         match *self {
             Self::Kept { until, .. } if !shards.is_any_blocked() => Some(until),

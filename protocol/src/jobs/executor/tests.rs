@@ -29,13 +29,13 @@ pub(super) fn opened(slots: usize) -> Executor {
     executor
 }
 
-/// Ends the turn, at a time when no delayed completion is due, and returns its effects.
+/// Flushes at a time when no delayed completion is due, and returns the effects.
 pub(super) fn effects(executor: &mut Executor) -> Vec<Effect> {
     effects_at(executor, at_ms(0))
 }
 
-/// The dispatcher has no claim for completions. Credits are reduced to their number, and the reports
-/// and times of attempts are dropped.
+/// Returns the effects, acting as a dispatcher that has no claim to attach completions to. Keeps
+/// only the count of each credit report, and drops attempt reports and timings.
 fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
     let mut effects = Vec::new();
     while let Some(effect) = executor.poll_effect() {
@@ -62,7 +62,7 @@ fn effects_at(executor: &mut Executor, now: Instant) -> Vec<Effect> {
     effects
 }
 
-/// Ends the turn, and returns its reports as they are.
+/// Flushes, and returns the unmodified reports.
 fn reports(executor: &mut Executor) -> Vec<Report> {
     executor.handle(at_ms(0), Input::Flush);
     match std::iter::from_fn(|| executor.poll_effect()).last() {
@@ -88,7 +88,7 @@ fn unstart(n: u64) -> Effect {
     Effect::Unstart { serial: Serial(n), generation: NOW, claim: claim(n), due_for: None }
 }
 
-/// Handles each input in a turn of its own, and returns all effects.
+/// Handles and flushes each input separately, and returns all effects.
 fn turns<const N: usize>(executor: &mut Executor, inputs: [(u64, Input); N]) -> Vec<Effect> {
     let turn = |(ms, input)| {
         executor.handle(at_ms(ms), input);
@@ -155,7 +155,7 @@ fn starts(jobs: std::ops::Range<u64>) -> Effect {
     Effect::Start { serials, generation: NOW, claims }
 }
 
-/// Jobs of the common kind cannot begin, or can again.
+/// Returns the report that the fixture jobs' kind is blocked, or no longer blocked.
 fn held_up(are_held_up: bool) -> Effect {
     let kind = are_held_up.then(|| (spec(0).tenant, spec(0).handler));
     Effect::Reports(vec![Report::HeldUp(kind.into_iter().collect())])
@@ -180,7 +180,7 @@ fn finishes(jobs: std::ops::Range<u64>, disposition: &Disposition) -> Effect {
     Effect::Finish(Completions { serials, ended, ..Completions::default() })
 }
 
-/// The last effect of the turn, which is its batch of completions if it has one.
+/// Returns the last effect other than a report. This is the batch of completions, if there is one.
 fn last_request(executor: &mut Executor) -> Effect {
     effects(executor).into_iter().rfind(|it| !matches!(it, Effect::Reports(_))).expect("a request")
 }
@@ -193,7 +193,7 @@ pub(super) fn finished(n: u64, outcome: FinishOutcome) -> Input {
     Input::FinishAnswered { serial: Serial(n), outcome }
 }
 
-/// Gives jobs 0 to `n` - 1, and lets the store start all.
+/// Assigns the jobs `0..n`, and confirms their starts.
 fn started(executor: &mut Executor, n: u64) {
     for n in 0..n {
         executor.handle(at_ms(0), run(job(n)));
@@ -517,7 +517,7 @@ fn without_slots_no_job_is_asked_for() {
     assert_eq!(effects(&mut executor(0)), []);
 }
 
-/// Jobs 0 to 2 of one tenant run on its shard; returns that, and the other one.
+/// Starts jobs 0 to 2 on their tenant's shard. Returns that shard and the other one.
 fn crowded(executor: &mut Executor) -> (usize, usize) {
     let own = executor.shards.of(&spec(0).tenant)[0];
     for n in 0..3 {
@@ -544,7 +544,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
     let recall = |n| Effect::Recall { serial: Serial(n) };
     let blocked = effects(&mut executor);
     assert_eq!(blocked, [recall(2), recall(1), held_up(true), credit(2)]);
-    // Jobs of its kind would block the next shard: they are the store's again.
+    // Jobs of the blocker's kind would block the next shard too, so they return to the store.
     executor.handle(at_ms(51), Input::Recalled { serial: Serial(1) });
     let unstart = unstart(1);
     assert_eq!(effects(&mut executor), [unstart, credit(0)]);
@@ -560,7 +560,7 @@ fn who_stands_still_behind_a_blocking_handler_makes_room_for_others() {
         shard: other,
     };
     assert_eq!(found[2..], [begun]);
-    // The shard turns, and all three slots are taken.
+    // The shard is unblocked, and all three slots are taken.
     executor.handle(at_ms(60), Input::Unblocked { shard: own });
     executor.handle(at_ms(60), run(job(4)));
     executor.handle(at_ms(60), may_run(4));
@@ -584,7 +584,7 @@ fn a_blocking_handler_keeps_its_slot() {
     executor.handle(at_ms(50), Input::Blocked { shard: own, serial: Serial(0) });
     assert_eq!(effects(&mut executor), [held_up(true)], "one runs at once");
     executor.handle(at_ms(90), returned(0));
-    // Told too late: it would be blocked indefinitely.
+    // A stale `Blocked` must be ignored, or the shard would stay blocked forever.
     executor.handle(at_ms(91), Input::Unblocked { shard: own });
     effects(&mut executor);
     executor.handle(at_ms(92), Input::Blocked { shard: own, serial: Serial(0) });
@@ -600,7 +600,8 @@ fn a_kind_that_blocks_does_not_hold_the_credits_of_others() {
         (0, run(job(0))),
         (0, may_run(0)),
         (50, Input::Blocked { shard: own, serial: Serial(0) }),
-        // One more of its kind was on its way, takes the last credit, and cannot begin.
+        // Another job of the blocker's kind was in flight. It takes the last credit, but cannot
+        // start.
         (51, run(job(1))),
         (51, may_run(1)),
     ];
@@ -609,7 +610,7 @@ fn a_kind_that_blocks_does_not_hold_the_credits_of_others() {
     let unstart = unstart(1);
     assert_eq!(executor.left.len(), 1);
     assert_eq!(effects(&mut executor), [unstart.clone(), credit(1)]);
-    // A store that gave no answer is asked again: nobody else would find the job.
+    // A failed `Unstart` is retried, because no other node would find the job.
     executor.handle(at_ms(75), Input::Unstarted { serial: Serial(1), is_done: false });
     executor.handle_timeout(at_ms(75) + RECORD_AGAIN);
     assert_eq!(effects(&mut executor), [unstart]);
@@ -721,7 +722,7 @@ fn backlogged(first: ClaimedJob) -> Executor {
     executor
 }
 
-/// The same, with jobs 5 to 12 started ahead.
+/// Like `backlogged`, with jobs 5 to 12 started ahead.
 fn batching(first: ClaimedJob) -> Executor {
     let mut executor = backlogged(first);
     (5..13).for_each(|n| executor.handle(at_ms(100), overdue(job(n))));
@@ -730,7 +731,7 @@ fn batching(first: ClaimedJob) -> Executor {
     executor
 }
 
-/// The credits and store requests of the turn that ends at `ms`.
+/// Flushes at `ms`, and returns the credits and store requests.
 fn sent(executor: &mut Executor, ms: u64) -> Vec<Effect> {
     let mut effects = effects_at(executor, at_ms(ms));
     effects.retain(|effect| !matches!(effect, Effect::Begin { .. }) && *effect != credit(0));

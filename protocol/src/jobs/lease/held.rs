@@ -8,40 +8,40 @@ use crate::time::Instant;
 /// The store's answer to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewOutcome {
-    /// It was taken.
+    /// The store has recorded the renewal.
     Renewed,
-    /// The lease was reaped before.
+    /// The lease had already been reaped.
     Lost,
-    /// The store did not answer, or failed: the renewal was taken or not.
+    /// The request failed or timed out, so the renewal may or may not be recorded.
     Failed,
 }
 
 /// Why a lease is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossReason {
-    /// Another node ended it: its claims are others' now.
+    /// Another node has reaped the lease and requeued its jobs.
     Reaped,
-    /// No renewal got through in time: another node may end it at any moment.
+    /// No renewal succeeded in time, so another node may reap the lease at any moment.
     Expired,
 }
 
-/// What a lease asks of its holder.
+/// An action that a [`HeldLease`] requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldLeaseEffect {
-    /// Renew, and answer with [`HeldLease::handle_renewed`]. Ahead of everything else that waits for
-    /// the store.
+    /// Renew the lease ahead of all other store requests, and pass the result to
+    /// [`HeldLease::handle_renewed`].
     Renew {
-        /// To be repeated in the answer.
+        /// The time of the request, to be passed back with the result.
         sent_at: Instant,
     },
-    /// Stop every handler and forget every claim. Given once, and nothing follows it.
+    /// Stop every handler and discard every claim. This is the final effect.
     Lost {
         /// The reason.
         reason: LossReason,
     },
 }
 
-/// One lease, as its holder counts it.
+/// The holder's view of one lease.
 ///
 /// Handlers do not wait for [`HeldLeaseEffect::Lost`]: the deadline is read before every poll.
 #[derive(Debug)]
@@ -55,7 +55,8 @@ pub struct HeldLease {
 }
 
 impl HeldLease {
-    /// A lease that the store granted; `sent_at` was read before it was asked to.
+    /// Tracks a lease that the store has granted. `sent_at` is the time just before it was
+    /// requested.
     pub fn new(config: LeaseConfig, sent_at: Instant) -> Self {
         Self {
             config,
@@ -67,8 +68,8 @@ impl HeldLease {
         }
     }
 
-    /// When the lease ends unless it is renewed. Never moves back, and not at all once the lease is
-    /// over.
+    /// Returns when the lease ends unless it is renewed. The deadline never decreases, and is fixed
+    /// once the lease is lost.
     pub fn deadline(&self) -> Instant {
         self.deadline
     }
@@ -78,9 +79,11 @@ impl HeldLease {
         !self.over && now < self.deadline
     }
 
-    /// The answer to the renewal sent at `sent_at`. Answers may be late, overlap, or come twice.
+    /// Handles the reply to the renewal sent at `sent_at`. Replies may be late, overlapping or
+    /// duplicated.
     ///
-    /// One that arrives after the deadline revives nothing: handlers have stopped by then.
+    /// A reply after the deadline does not revive the lease, because the handlers have already
+    /// stopped.
     pub fn handle_renewed(&mut self, now: Instant, sent_at: Instant, outcome: RenewOutcome) {
         if self.over {
             return;
@@ -94,23 +97,24 @@ impl HeldLease {
             let sent_at = sent_at.min(now);
             self.deadline = self.deadline.max(sent_at + self.config.valid());
         } else if sent_at == self.last_sent {
-            // While a later one is in flight, that one decides.
+            // Retry early only if the latest renewal has failed.
             self.next_renew = self.next_renew.min(now + self.config.spacing());
         }
     }
 
-    /// The answer to a renewal has something to tell that is wanted soon.
+    /// Schedules the next renewal as early as the rate limit allows, because its reply is needed
+    /// soon.
     pub fn renew_soon(&mut self, now: Instant) {
         let soonest = now.max(self.last_sent + self.config.spacing());
         self.next_renew = self.next_renew.min(soonest);
     }
 
-    /// When [`HeldLease::handle_timeout`] is due at the latest.
+    /// Returns when to call [`HeldLease::handle_timeout`] next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         (!self.over).then(|| self.next_renew.min(self.deadline))
     }
 
-    /// Time has passed.
+    /// Expires or renews the lease, if either is due.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.over {
             return;
@@ -124,7 +128,7 @@ impl HeldLease {
         }
     }
 
-    /// The next thing to do, oldest first.
+    /// Takes the oldest pending effect.
     pub fn poll_effect(&mut self) -> Option<HeldLeaseEffect> {
         self.effects.pop_front()
     }

@@ -21,51 +21,51 @@ use crate::member::MemberState;
 use crate::store::{LeaseRow, Reaped, Registered, StoreError, StoreResult};
 use crate::time::Instant;
 
-/// What a [`LeaseHolder`] is told.
+/// An input to a [`LeaseHolder`].
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The answer to [`Effect::Renew`].
     Renewed {
-        /// As asked.
+        /// The generation from the request.
         generation: Generation,
-        /// As asked.
+        /// The time of the request.
         sent_at: Instant,
-        /// What the store said: the claims of jobs that run here and that somebody has cancelled.
+        /// The store's reply: the claims of the cancelled jobs that are running on this node.
         answer: StoreResult<Vec<Claim>>,
     },
-    /// Somebody has cancelled a job that runs here, by hearsay: the next renewal says which.
+    /// A hint reports that a job running here was cancelled. The next renewal returns which one.
     JobCancelled,
-    /// The answer to [`Effect::CancelHandlers`]: none will be polled again.
+    /// The answer to [`Effect::CancelHandlers`]: no handler will be polled again.
     HandlersCancelled,
     /// The answer to [`Effect::Register`].
     Registered(StoreResult<Registered>),
     /// The mesh remembers a newer generation of this node than the store does.
     RegisterAgain {
-        /// The lowest that will do.
+        /// The minimum generation to register.
         at_least: Generation,
     },
     /// The answer to [`Effect::ListLeases`].
     Leases(StoreResult<Vec<LeaseRow>>),
     /// The answer to [`Effect::Reap`].
     Reaped {
-        /// As asked.
+        /// The owner from the request.
         owner: Owner,
-        /// What the store said; `None`: the lease was renewed, or ended by another node.
+        /// The store's reply. `None` means that the lease was renewed, or ended by another node.
         answer: StoreResult<Option<Reaped>>,
     },
     /// The answer to [`Effect::CheckProcess`], if the process has exited.
     Exited(Owner),
     /// The answer to [`Effect::ReleaseUnstarted`]: this number of claims was released.
     Released(usize),
-    /// The answer to [`Effect::ListClaims`]; a listing that failed needs none.
+    /// The answer to [`Effect::ListClaims`]. It is not sent if the listing failed.
     Audited(Audit),
     /// The answer to [`Effect::Interrupt`].
     Interrupted(StoreResult<Vec<bool>>),
     /// The answer to [`Effect::Readopt`].
     Readopted {
-        /// As asked.
+        /// The generation from the request.
         generation: Generation,
-        /// What the store said.
+        /// The store's reply: the recovered jobs.
         answer: StoreResult<Vec<ClaimedJob>>,
     },
     /// Gossip reports the state of a member.
@@ -80,7 +80,7 @@ pub enum Input {
 }
 
 impl Input {
-    /// The error that the store answered, if it did.
+    /// Returns the store error in this input, if any.
     pub fn store_error(&self) -> Option<&StoreError> {
         match self {
             Self::Renewed { answer, .. } => answer.as_ref().err(),
@@ -94,11 +94,11 @@ impl Input {
     }
 }
 
-/// What a [`LeaseHolder`] asks for.
+/// An action that a [`LeaseHolder`] requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// From now on handlers of this generation may be polled until the deadline, and no others. Comes
-    /// before every effect that rests on it.
+    /// Allow only this generation's handlers to be polled, and only until the deadline. Precedes
+    /// every effect that depends on the lease.
     SetDeadline {
         /// The present generation.
         generation: Generation,
@@ -110,13 +110,12 @@ pub enum Effect {
     Renew {
         /// The generation to renew.
         generation: Generation,
-        /// To be repeated in the answer.
+        /// The time of the request, to be passed back with the result.
         sent_at: Instant,
     },
-    /// Somebody has cancelled the jobs of these claims, which run here. Said at each renewal until they have
-    /// ended.
+    /// These running jobs have been cancelled. Repeated at each renewal until they have stopped.
     Cancelled(Vec<Claim>),
-    /// The lease is lost; what follows from it comes as further effects.
+    /// The lease is lost. The cleanup follows as separate effects.
     Lost {
         /// The reason.
         reason: LossReason,
@@ -131,36 +130,38 @@ pub enum Effect {
     CancelHandlers,
     /// Register another generation; [`Input::Registered`] is the answer.
     Register {
-        /// The lowest that will do.
+        /// The minimum generation to register.
         at_least: Generation,
-        /// The newest that may be on record; if another one is, its registrant has this node's name.
+        /// The newest generation that the store may have. A newer one means that another process
+        /// has taken this node's name.
         over: Generation,
     },
     /// A new generation is registered.
     GenerationChanged(Generation),
-    /// Another process has this node's name, and a newer generation: this one must stop.
+    /// Stop this process, because another has registered the node's name with a newer generation.
     Yield {
-        /// The newer one.
+        /// The other process's generation.
         to: Generation,
     },
-    /// Older generations of this node had jobs, which are requeued by the registration.
+    /// The registration has requeued the jobs of this node's older generations.
     Requeued {
         /// The generation that was registered.
         by: Owner,
-        /// To be claimed again.
+        /// The jobs that can be claimed again.
         jobs: Vec<JobId>,
-        /// How many of those jobs had begun. They are the last ones.
+        /// The number of jobs that had started. They are at the end of `jobs`.
         begun: usize,
-        /// Not to be claimed again: they have no attempt left, or have crashed once too often.
+        /// The jobs that will not run again, because they have no attempts left or have crashed too
+        /// often.
         dead: Vec<JobId>,
     },
     /// List all leases; [`Input::Leases`] is the answer.
     ListLeases,
-    /// End this lease if it still has these renewals; [`Input::Reaped`] is the answer.
+    /// Reap this lease if its renewal count is unchanged; [`Input::Reaped`] is the answer.
     Reap {
         /// The lease's owner.
         owner: Owner,
-        /// As observed.
+        /// The observed renewal count.
         renewals: u64,
     },
     /// Check whether the process that holds this lease has exited; [`Input::Exited`] is the answer if so.
@@ -174,64 +175,64 @@ pub enum Effect {
     Links(Arc<Links>),
     /// Send a peer this report about its link.
     ReportLink(NodeId, LinkReport),
-    /// Another node's lease was ended by this one, and its jobs are requeued.
+    /// This node has reaped another node's lease, and requeued its jobs.
     Reaped {
         /// The lease's owner.
         from: Owner,
-        /// Its jobs.
+        /// The lease's jobs.
         reaped: Reaped,
     },
     /// List this node's claims in the store, and pass an [`Audit`] of them to the deque and then to
     /// the executor; [`Input::Audited`] is the answer.
     ListClaims {
-        /// The generation that holds them.
+        /// The generation that holds the claims.
         generation: Generation,
-        /// To be repeated in the audit.
+        /// The time of the request, to be included in the audit.
         sent_at: Instant,
     },
-    /// Record the ends of attempts that the store shows as running here, but that do not run;
+    /// End the attempts that the store wrongly shows as running on this node;
     /// [`Input::Interrupted`] is the answer.
     Interrupt(Vec<(Claim, Disposition)>),
-    /// The store has recorded this number of such ends, at least one.
+    /// The store has recorded this many attempts as interrupted. At least 1.
     Interrupted(usize),
     /// Cancel the handlers of these claims, which the store does not have for this node.
     Disown(Vec<Claim>),
-    /// Take up claims that the node has no memory of; [`Input::Readopted`] is the answer.
+    /// Recover claims that the node is not tracking; [`Input::Readopted`] is the answer.
     Readopt {
-        /// The generation that holds them.
+        /// The generation that holds the claims.
         generation: Generation,
-        /// As listed.
+        /// The claims from the audit.
         claims: Vec<Claim>,
     },
-    /// Claims that were taken up again belong into the deque.
+    /// Push recovered jobs into the deque.
     Adopt {
         /// The jobs, at least one.
         jobs: Vec<ClaimedJob>,
     },
 }
 
-/// How far a node is with the lease of its present generation.
+/// The lifecycle phase of the current generation's lease.
 #[derive(Debug)]
 enum Stage {
-    /// It has one.
+    /// The node holds a lease.
     Held(HeldLease),
-    /// It has none, and its handlers are being dropped.
+    /// The lease has ended, and the handlers are being dropped.
     Cancelling { at_least: Generation },
-    /// The store was asked for another generation.
+    /// The registration of a new generation is in flight.
     Registering { at_least: Generation, sent_at: Instant },
-    /// The store gave none; it is asked again at `at`.
+    /// The registration has failed, and is retried at `at`.
     Waiting { at_least: Generation, at: Instant },
     /// Another process has the node's name.
     Yielded,
 }
 
-/// A node's leases, from generation to generation: it holds its own, and watches those of others.
+/// Maintains a node's own lease across generations, and monitors the leases of other nodes.
 ///
-/// A generation whose lease is lost is followed by another. Before that is registered, the lease is
-/// ended, every claim forgotten and every handler dropped: registering gives this node's jobs to
-/// others, and no poll of an old handler may fall under a new lease.
+/// When the lease is lost, the node ends it, discards every claim and drops every handler before it
+/// registers a new generation. The order matters, because registering requeues this node's jobs,
+/// and an old handler must not be polled under the new lease.
 ///
-/// Answers that speak of an older generation change nothing.
+/// Replies that concern an older generation are ignored.
 #[derive(Debug)]
 pub struct LeaseHolder {
     config: LeaseConfig,
@@ -244,8 +245,8 @@ pub struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// The holder of the lease of `node` that came with `registered`, which was asked for at
-    /// `sent_at`. `seed` spreads the scans of many nodes.
+    /// Creates the holder from a registration that was requested at `sent_at`. `seed` randomizes
+    /// the timing of its scans.
     pub fn new(
         config: LeaseConfig,
         node: NodeId,
@@ -268,7 +269,7 @@ impl LeaseHolder {
         holder
     }
 
-    /// The node and its present generation.
+    /// Returns the node and its current generation.
     pub fn owner(&self) -> &Owner {
         &self.me
     }
@@ -304,7 +305,8 @@ impl LeaseHolder {
         }
     }
 
-    /// Forgets all that the present generation holds, so that another can be registered.
+    /// Discards the current generation's jobs and steals, so that a new generation can be
+    /// registered.
     fn register_again(&mut self, at_least: Generation) {
         self.stage = Stage::Cancelling { at_least };
         self.effects.extend([
@@ -317,7 +319,7 @@ impl LeaseHolder {
 
     fn register(&mut self, now: Instant, at_least: Generation) {
         self.stage = Stage::Registering { at_least, sent_at: now };
-        // Also when this generation was reaped, it is the newest on record.
+        // Even if this generation was reaped, it is still the newest in the store.
         self.effects.push_back(Effect::Register { at_least, over: self.me.generation });
     }
 
@@ -336,7 +338,7 @@ impl LeaseHolder {
                 self.tell_requeued(registered);
                 self.effects.push_back(Effect::GenerationChanged(generation));
             }
-            // Of two processes of one name that live, the newer generation goes on.
+            // If two live processes have the same name, the newer generation wins.
             Err(StoreError::Taken(_, to)) => {
                 self.stage = Stage::Yielded;
                 self.effects.push_back(Effect::Yield { to });
@@ -380,7 +382,7 @@ impl LeaseHolder {
         self.effects.extend(members.map(|node| Effect::Nudge(node.clone(), nudge)));
     }
 
-    /// Takes over the effects of its parts, the own lease's first.
+    /// Collects the effects of the inner state machines, starting with this node's own lease.
     fn collect(&mut self, now: Instant) {
         let generation = self.me.generation;
         while let Stage::Held(lease) = &mut self.stage
@@ -450,7 +452,7 @@ impl Machine for LeaseHolder {
                 }
             }
             Input::Registered(answer) => self.registered(now, answer),
-            // While there is no lease, a registration is to come, and its outcome decides whether
+            // Without a lease, a registration is already pending, and its outcome decides whether
             // another is needed.
             Input::RegisterAgain { at_least } => {
                 if matches!(self.stage, Stage::Held(_)) && at_least > present {
@@ -490,8 +492,8 @@ impl Machine for LeaseHolder {
                 }
                 self.link_watch.observe(now, observation);
             }
-            // Answers to an older generation, and answers that failed: the next listing comes by
-            // itself.
+            // Ignore failures and replies for an older generation. The next listing is already
+            // scheduled.
             Input::Renewed { .. } | Input::Leases(Err(_)) | Input::Readopted { .. } => {}
         }
         self.collect(now);

@@ -6,9 +6,9 @@
 //! | was declared dead, or leaves pings unanswered | once it renews again, because it may have crashed |
 //! | reports twice that it cannot connect | for [`NO_STREAMS_KEPT`], on both sides |
 //!
-//! Failed connections are judged by their target, because a report that arrives shows that both
-//! nodes run. A node that has missed two renewals no longer counts as live. Only the speed of jobs
-//! depends on these verdicts, so a wrong one is harmless.
+//! The target of a failed connection makes the decision, because receiving the report proves that
+//! both nodes are running. A node that has missed two renewals no longer counts as live. Only the
+//! speed of jobs depends on these decisions, so a wrong one is harmless.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::member::MemberState;
 use crate::store::LeaseRow;
 use crate::time::Instant;
 
-/// What a [`LinkWatch`] requests.
+/// An action that a [`LinkWatch`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LinkEffect {
     /// Publish this snapshot. It precedes the reports whose route depends on it.
@@ -37,7 +37,8 @@ pub(super) enum LinkEffect {
 struct Lease {
     handlers: HandlersDigest,
     renewals: u64,
-    /// When a listing first showed the lease, and its current renewals.
+    /// When a listing first showed the lease. `renewed_at` is when one first showed its current
+    /// renewal count.
     listed_at: Instant,
     renewed_at: Instant,
     is_overdue: bool,
@@ -49,9 +50,9 @@ struct Lease {
 #[derive(Clone, Copy, Debug, Default)]
 struct Streams {
     blocked_until: Instant,
-    /// Until when a failure counts as a repeated one.
+    /// The end of the period in which a failure counts as repeated.
     doubted_until: Instant,
-    /// From when it does.
+    /// The start of the period in which a failure counts as repeated.
     doubted_from: Instant,
 }
 
@@ -66,7 +67,7 @@ pub(super) struct LinkWatch {
     silent: BTreeSet<Owner>,
     /// The nodes that have reported through the store. Each is kept while it has a lease.
     reporters: BTreeSet<NodeId>,
-    /// Has only present members.
+    /// The connection failures of present members.
     streams: BTreeMap<NodeId, Streams>,
     links: Arc<Links>,
     review_at: Option<Instant>,
@@ -187,7 +188,7 @@ impl LinkWatch {
             let (cause, is_certain) = match self.members.get(&owner.node) {
                 None => {
                     deadlines.push(lease.listed_at + JOIN_GRACE);
-                    // In a linked mesh, a stranger has usually crashed or is still joining.
+                    // In a linked mesh, an unknown peer has usually crashed or is still joining.
                     let is_live = is_alone || has_renewed || self.reporters.contains(&owner.node);
                     (Cause::NoMember, is_live && lease.listed_at + JOIN_GRACE <= now)
                 }

@@ -37,7 +37,7 @@ pub use succession::{Predecessor, Succession};
 
 use crate::time::micros;
 
-/// How long a node's leases hold. Linked nodes have the same term, but unlinked ones may not.
+/// The timing of a node's leases. Linked nodes have the same term, but unlinked nodes can differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseConfig {
     term: Duration,
@@ -45,14 +45,14 @@ pub struct LeaseConfig {
     margin: Duration,
 }
 
-/// Why a lease cannot be configured so.
+/// The error returned for an invalid lease configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaseConfigError {
     /// The term is too short for a timer, or so long that time would overflow.
     #[error("the lease term is {0:?}, must be between {TERM_MIN:?} and {TERM_MAX:?}")]
     Term(Duration),
-    /// Too little of the term is left to the holder.
+    /// Less than two thirds of the term remain after subtracting drift and margin.
     #[error(
         "the lease term of {term:?} is too short: after subtracting the margins for clock drift \
          and safety, {valid:?} remains, and at least two thirds of the term must remain; use a \
@@ -61,26 +61,28 @@ pub enum LeaseConfigError {
     TooLittleLeft {
         /// The term.
         term: Duration,
-        /// What is left of it.
+        /// The part of the term that remains.
         valid: Duration,
     },
 }
 
 /// Shortest term.
 const TERM_MIN: Duration = Duration::from_millis(100);
-/// Longest term: a day. Nobody waits longer for a dead node's jobs.
+/// The maximum term. It also bounds how long a dead node's jobs wait.
 const TERM_MAX: Duration = Duration::from_secs(86_400);
 
 impl LeaseConfig {
-    /// Leases of `term`: from a holder's last sign of life until its jobs are given to others.
-    /// Shorter is faster after a crash, and costs a write each third of it.
+    /// Creates a configuration. `term` is the time from a holder's last renewal until its jobs are
+    /// requeued. A shorter term recovers faster from a crash, but needs more writes: three per
+    /// term.
     ///
-    /// `drift_ppm` bounds how much the rates of two nodes' clocks differ, in microseconds a second.
-    /// `margin` is how long before the end the holder stops: at least the longest poll of a handler.
+    /// `drift_ppm` bounds the difference between the rates of two nodes' clocks, in microseconds
+    /// per second. `margin` is how long before expiry the holder stops, and must cover a handler's
+    /// longest poll.
     ///
     /// # Errors
-    /// [`LeaseConfigError`] when the term is under 100 ms or over a day, or when less than two thirds
-    /// of it are left after drift and margin.
+    /// Returns [`LeaseConfigError`] if the term is under 100 ms or over a day, or if less than two
+    /// thirds of it remain after drift and margin.
     pub fn new(term: Duration, drift_ppm: u32, margin: Duration) -> Result<Self, LeaseConfigError> {
         let config = Self { term, drift_ppm, margin };
         if !(TERM_MIN..=TERM_MAX).contains(&term) {
@@ -93,11 +95,11 @@ impl LeaseConfig {
         Ok(config)
     }
 
-    /// Leases of `term` with 1,000 ppm for drift (a quartz is good to 100, and a clock being
-    /// corrected may run 500 off) and a twentieth of the term as margin.
+    /// Creates a configuration with a margin of a twentieth of `term` and a drift of 1,000 ppm. A
+    /// quartz clock is accurate to 100 ppm, and slewing can add 500 ppm.
     ///
     /// # Errors
-    /// [`LeaseConfigError::Term`].
+    /// Returns [`LeaseConfigError::Term`] if the term is out of range.
     pub fn with_term(term: Duration) -> Result<Self, LeaseConfigError> {
         Self::new(term, 1_000, term / 20)
     }
@@ -107,42 +109,42 @@ impl LeaseConfig {
         Self { term: term.map_or(self.term, |term| term.clamp(TERM_MIN, TERM_MAX)), ..self }
     }
 
-    /// The term.
+    /// Returns the lease term.
     pub fn term(&self) -> Duration {
         self.term
     }
 
-    /// How much the rates of two clocks may differ, in parts per million.
+    /// Returns how much the rates of two clocks may differ, in parts per million.
     pub fn drift_ppm(&self) -> u32 {
         self.drift_ppm
     }
 
-    /// How long before the end of its term the holder stops.
+    /// Returns how long before the end of the term the holder stops.
     pub fn margin(&self) -> Duration {
         self.margin
     }
 
-    /// How long the holder's lease is valid after a renewal was sent, by its clock.
+    /// Returns how long the lease is valid after a renewal was sent, by the holder's clock.
     pub fn valid(&self) -> Duration {
         self.term.saturating_sub(self.drift()).saturating_sub(self.margin)
     }
 
-    /// How long an observer must have seen a lease unchanged, by its clock.
+    /// Returns how long a lease must stay unrenewed before it is reaped, by the observer's clock.
     pub fn unchanged(&self) -> Duration {
         self.term + self.drift()
     }
 
-    /// Time between renewals, scans and the like: three in a term.
+    /// Returns the interval between renewals and between scans, which is a third of the term.
     pub fn period(&self) -> Duration {
         self.term / 3
     }
 
-    /// Shortest time between two requests to the store for one purpose.
+    /// Returns the minimum interval between two store requests of the same kind.
     fn spacing(&self) -> Duration {
         self.term / 15
     }
 
-    /// What a clock may gain or lose on another in a term, rounded up.
+    /// Returns the maximum drift between two clocks over one term, rounded up.
     fn drift(&self) -> Duration {
         let drift =
             (u128::from(micros(self.term)) * u128::from(self.drift_ppm)).div_ceil(1_000_000);
@@ -151,7 +153,7 @@ impl LeaseConfig {
 }
 
 impl Default for LeaseConfig {
-    /// 15 s, 1,000 ppm, 750 ms.
+    /// Returns a term of 15 s, a drift of 1,000 ppm and a margin of 750 ms.
     fn default() -> Self {
         Self::with_term(crate::limits::LEASE_TERM_DEFAULT).expect("the default is in range")
     }

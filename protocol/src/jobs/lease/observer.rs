@@ -21,28 +21,29 @@ use crate::limits::{BUSY_SCAN_EVERY, FALLBACK_SCAN_TERMS, LEASE_WATCHERS, LEASES
 use crate::member::MemberState;
 use crate::time::{Instant, micros};
 
-/// The outcome of a reaping.
+/// The outcome of a reap request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReapOutcome {
-    /// The lease is ended.
+    /// The lease was reaped.
     Reaped,
-    /// It was renewed meanwhile, or ended by another node.
+    /// The lease was renewed meanwhile, or ended by another node.
     Moved,
     /// The store did not answer, or failed.
     Failed,
 }
 
-/// What an observer asks for.
+/// An action that an [`Observer`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObserverEffect {
-    /// List the leases, and answer with [`Observer::handle_leases`]. A scan that fails needs no
-    /// answer: the next comes by itself.
+    /// List the leases, and answer with [`Observer::handle_leases`]. A failed scan needs no answer,
+    /// because the next one is already scheduled.
     Scan,
-    /// End this lease if it still has these renewals, and answer with [`Observer::handle_reaped`].
+    /// Reap this lease if its renewal count is unchanged, and answer with
+    /// [`Observer::handle_reaped`].
     Reap {
         /// The lease's owner.
         owner: Owner,
-        /// As observed.
+        /// The observed renewal count.
         renewals: u64,
     },
     /// Release the claims that this dead member has not started.
@@ -51,14 +52,14 @@ pub enum ObserverEffect {
     CheckProcess(Owner),
 }
 
-/// The reaper's side: watches all leases but its own.
+/// Monitors all leases except this node's own, and reaps those that expire.
 ///
-/// After each input: [`Observer::poll_effect`] until `None`, then [`Observer::poll_timeout`] says
-/// when to call [`Observer::handle_timeout`].
+/// After each input, call [`Observer::poll_effect`] until it returns `None`.
+/// [`Observer::poll_timeout`] then returns when to call [`Observer::handle_timeout`].
 ///
-/// It trusts only what it saw: a lease is due when its renewals were the same in every listing for
-/// [`LeaseConfig::unchanged`], counted by this clock from the moment when the first of them had
-/// arrived. Gossip alone never makes it reap.
+/// A lease has expired when listings have shown the same renewal count for
+/// [`LeaseConfig::unchanged`], measured on this node's clock from the arrival of the first such
+/// listing. Gossip alone never causes a reap.
 #[derive(Debug)]
 pub struct Observer {
     config: LeaseConfig,
@@ -81,7 +82,7 @@ pub struct Observer {
     is_alerted: bool,
     /// Whether some node is unlinked. Only a scan shows that such a node has left.
     has_unlinked: bool,
-    /// The earliest time for the next scan, also when it is asked for.
+    /// The earliest time for the next scan, even an explicitly requested one.
     scan_floor: Instant,
     effects: VecDeque<ObserverEffect>,
 }
@@ -92,13 +93,13 @@ struct Seen {
     since: Instant,
     /// For how long after `since` the lease has to stay unchanged.
     unchanged: Duration,
-    /// No other reaping is sent before this.
+    /// The earliest time for the next reap request.
     reap_floor: Instant,
 }
 
 impl Observer {
-    /// An observer on the node and generation `me`, whose first scan is due at once. `seed` spreads the
-    /// scans of many observers.
+    /// Creates the observer of `me`, with its first scan due at once. `seed` randomizes the timing
+    /// of later scans.
     pub fn new(config: LeaseConfig, me: Owner, seed: u64, now: Instant) -> Self {
         Self {
             config,
@@ -118,9 +119,9 @@ impl Observer {
         }
     }
 
-    /// A listing of all leases that are not ended: owner, renewals and term. It arrived at `now`.
+    /// Handles a listing of the active leases, each with its owner, renewal count and term.
     ///
-    /// Of more than [`LEASES_MAX`] the first by owner are followed.
+    /// Only the first [`LEASES_MAX`] leases, sorted by owner, are tracked.
     pub fn handle_leases(
         &mut self,
         now: Instant,
@@ -134,7 +135,7 @@ impl Observer {
             // A shorter term is ignored, because following it would take more scans.
             let unchanged = self.config.of_holder(term).unchanged().max(self.config.unchanged());
             let seen = match self.seen.get(&owner) {
-                // Renewals only grow: a listing with fewer was overtaken by a newer one.
+                // Renewal counts only grow, so a lower count comes from a stale listing.
                 Some(&seen) if seen.renewals >= renewals => {
                     Seen { unchanged: unchanged.max(seen.unchanged), ..seen }
                 }
@@ -164,7 +165,7 @@ impl Observer {
         self.unreleased.clear();
     }
 
-    /// The process of a lease has exited, so none of its handlers can be running.
+    /// Reaps a lease whose process has exited, since none of its handlers can be running.
     pub fn handle_exited(&mut self, now: Instant, owner: &Owner) {
         let Some(seen) = self.seen.get_mut(owner).filter(|seen| now >= seen.reap_floor) else {
             return;
@@ -174,7 +175,7 @@ impl Observer {
             .push_back(ObserverEffect::Reap { owner: owner.clone(), renewals: seen.renewals });
     }
 
-    /// This node has held a job, so other members probably hold some too.
+    /// Records that this node has held a job, which suggests that other members hold jobs too.
     pub fn handle_activity(&mut self, now: Instant) {
         if now >= self.busy_until && self.is_watcher() && !self.present.is_empty() {
             self.next_scan = self.next_scan.min(now + BUSY_SCAN_EVERY);
@@ -187,7 +188,7 @@ impl Observer {
         self.present.keys()
     }
 
-    /// The answer to an [`ObserverEffect::Reap`].
+    /// Handles the result of an [`ObserverEffect::Reap`].
     pub fn handle_reaped(&mut self, now: Instant, owner: &Owner, outcome: ReapOutcome) {
         match outcome {
             ReapOutcome::Reaped | ReapOutcome::Moved => {
@@ -201,9 +202,9 @@ impl Observer {
         }
     }
 
-    /// Gossip reports the state of `node`. A death causes a scan as soon as the spacing of scans
-    /// allows, so that the term of the node's last renewal is counted from now at the latest. On a
-    /// watcher, a suspicion does so too.
+    /// Handles a gossip update about `node`. A death triggers a scan as soon as the rate limit
+    /// allows, so that the countdown on the node's lease starts promptly. On a watcher, a suspicion
+    /// also triggers a scan.
     pub fn handle_member(&mut self, now: Instant, node: &NodeId, state: MemberState) {
         if *node == self.me.node {
             return;
@@ -238,13 +239,14 @@ impl Observer {
         }
     }
 
-    /// This node has a new generation: the old one's lease is watched like any other.
+    /// Records this node's new generation. The old generation's lease is then monitored like any
+    /// other.
     pub fn handle_registered(&mut self, me: Owner) {
         self.seen.remove(&me);
         self.me = me;
     }
 
-    /// When [`Observer::handle_timeout`] is due at the latest.
+    /// Returns when to call [`Observer::handle_timeout`] next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let is_watcher = self.is_watcher();
         let next_scan = if is_watcher || self.has_unlinked || self.is_alerted || !self.is_answered {
@@ -255,7 +257,7 @@ impl Observer {
         Some(next_scan.min(self.next_due(is_watcher)).max(self.scan_floor))
     }
 
-    /// Time has passed.
+    /// Requests a scan, if one is due.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
@@ -265,13 +267,13 @@ impl Observer {
         self.next_scan = now + self.jittered(self.config.period());
         if now < self.busy_until && self.is_watcher() && !self.present.is_empty() {
             self.next_scan = self.next_scan.min(now + BUSY_SCAN_EVERY);
-            // A lease that falls due between two scans does not wait for the second.
+            // Allow an extra scan for a lease that expires between two regular scans.
             self.scan_floor = self.scan_floor.min(now + BUSY_SCAN_EVERY / 8);
         }
         self.effects.push_back(ObserverEffect::Scan);
     }
 
-    /// The next thing to do, oldest first.
+    /// Takes the oldest pending effect.
     pub fn poll_effect(&mut self) -> Option<ObserverEffect> {
         self.effects.pop_front()
     }
@@ -287,7 +289,7 @@ impl Observer {
         ahead.take(LEASE_WATCHERS).count() < LEASE_WATCHERS
     }
 
-    /// When the first lease that this node follows will have expired, unless it is renewed.
+    /// Returns the earliest time at which a monitored lease can expire.
     fn next_due(&self, is_watcher: bool) -> Instant {
         let is_followed = |owner: &Owner| is_watcher || !self.present.contains_key(&owner.node);
         let followed = self.seen.iter().filter(|(owner, _)| is_followed(owner));
@@ -295,7 +297,8 @@ impl Observer {
         due.min().unwrap_or(Instant::FAR_FUTURE)
     }
 
-    /// `period` less up to a quarter: the scans of two observers that started together drift apart.
+    /// Shortens `period` by a random amount of up to a quarter, so that observers do not scan in
+    /// lockstep.
     fn jittered(&mut self, period: Duration) -> Duration {
         period - Duration::from_micros(self.rng.u64(..=micros(period) / 4))
     }

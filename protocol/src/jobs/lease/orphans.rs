@@ -30,12 +30,12 @@ pub enum OrphansEffect {
     /// List this node's claims in the store, and answer with [`Orphans::handle_audit`]. A listing
     /// that fails needs no answer.
     List {
-        /// To be repeated in the audit.
+        /// The time of the request, to be included in the audit.
         sent_at: Instant,
     },
     /// Take these unstarted claims again.
     Readopt(Vec<Claim>),
-    /// Record these ends of attempts.
+    /// Record these attempts as interrupted.
     Interrupt(Vec<(Claim, Disposition)>),
     /// Cancel the handlers that run under these claims.
     Disown(Vec<Claim>),
@@ -53,8 +53,8 @@ enum Difference {
 /// A difference may only mean that a reply is late. It is repaired if two successive audits show it,
 /// and the second listing was requested at least half a term after the first audit.
 ///
-/// After each input: [`Orphans::poll_effect`] until `None`, then [`Orphans::poll_timeout`] says when
-/// to call [`Orphans::handle_timeout`].
+/// After each input, call [`Orphans::poll_effect`] until it returns `None`.
+/// [`Orphans::poll_timeout`] then returns when to call [`Orphans::handle_timeout`].
 #[derive(Debug)]
 pub struct Orphans {
     config: LeaseConfig,
@@ -70,7 +70,7 @@ pub struct Orphans {
 }
 
 impl Orphans {
-    /// For a generation that has just begun: the first listing is due in a term.
+    /// Creates the state for a new generation. The first audit is due after one term.
     pub fn new(config: LeaseConfig, now: Instant) -> Self {
         Self {
             config,
@@ -83,7 +83,7 @@ impl Orphans {
         }
     }
 
-    /// The node has held a job, or a request that could have given it one has failed.
+    /// Records that the node has held a job, or that a failed request may have claimed one.
     pub fn handle_activity(&mut self) {
         self.is_active = true;
     }
@@ -108,7 +108,8 @@ impl Orphans {
             match difference {
                 _ if sent_at < since + patience => {}
                 Difference::Forgotten(claim) => readopt.push(claim),
-                // The handler would begin as soon as that reply arrives, without a further check.
+                // An insert or claim in flight may have started the job. Its reply would run the
+                // handler without a further check.
                 Difference::Stranded(_) if starting_since.is_some_and(|at| at <= since) => {}
                 Difference::Stranded(running) => interrupt.push(interrupted(running)),
                 Difference::Disowned(claim) => disown.push(claim),
@@ -119,12 +120,12 @@ impl Orphans {
         self.effects.extend((!disown.is_empty()).then_some(OrphansEffect::Disown(disown)));
     }
 
-    /// When [`Orphans::handle_timeout`] is due at the latest.
+    /// Returns when to call [`Orphans::handle_timeout`] next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         Some(self.next_list)
     }
 
-    /// Time has passed.
+    /// Starts an audit, if one is due.
     pub fn handle_timeout(&mut self, now: Instant) {
         if now < self.next_list {
             return;
@@ -137,7 +138,7 @@ impl Orphans {
         }
     }
 
-    /// The next thing to do, oldest first.
+    /// Takes the oldest pending effect.
     pub fn poll_effect(&mut self) -> Option<OrphansEffect> {
         self.effects.pop_front()
     }

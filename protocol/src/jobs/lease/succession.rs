@@ -9,14 +9,14 @@ use super::LeaseConfig;
 use crate::id::Generation;
 use crate::time::Instant;
 
-/// What a [`Succession`] has concluded about the holder of the lease.
+/// The status of the lease's previous holder, as determined by a [`Succession`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Predecessor {
-    /// It has renewed its lease or registered again, so it keeps the id.
+    /// The holder has renewed its lease or registered again, so it keeps the id.
     Alive,
-    /// Its lease has ended.
+    /// The lease has ended.
     Gone,
-    /// Its deadline has passed. Reap the lease with the renewals that were observed.
+    /// The lease has expired. Reap it with the observed renewal count.
     Expired,
     /// Read the lease again after this pause.
     Undecided(Duration),
@@ -31,7 +31,8 @@ pub struct Succession {
 }
 
 impl Succession {
-    /// Begins with a lease that was read before `now`. `config` is that of its holder.
+    /// Starts monitoring a lease that was read before `now`. `config` is the holder's
+    /// configuration.
     pub fn new(config: LeaseConfig, lease: (Generation, u64), now: Instant) -> Self {
         Self { config, first: lease, expires: now + config.unchanged() }
     }

@@ -25,7 +25,7 @@ fn owner(node: &str, generation: u64) -> Owner {
     Owner { node: NodeId::new(node).unwrap(), generation: Generation(generation) }
 }
 
-/// Term 15 s: valid for 14,235 ms, unchanged for 15,015 ms.
+/// Returns a term of 15 s. The holder stops after 14,235 ms, and an observer reaps after 15,015 ms.
 fn config() -> LeaseConfig {
     LeaseConfig::default()
 }
@@ -467,8 +467,8 @@ mod orphans {
     }
 }
 
-/// A holder, an observer and the store between them, stepped by true time, which neither of them
-/// sees.
+/// Simulates a holder, an observer and their store in true time. Each node sees only its own
+/// drifting clock.
 struct World {
     rng: fastrand::Rng,
     now_us: u64,
@@ -478,7 +478,7 @@ struct World {
     observer: Observer,
     renewals: u64,
     reaped: bool,
-    /// True time of arrival, and what arrives.
+    /// The messages in flight, each with its arrival in true time.
     messages: Vec<(u64, Message)>,
     term_us: u64,
     renewals_get_through: bool,
@@ -494,7 +494,7 @@ enum Message {
     Reaped(ReapOutcome),
 }
 
-/// Drift of the two clocks, in ppm: far more than real, so that 20 terms show what it does.
+/// The drift between the two clocks. It is exaggerated, so that its effect shows within 20 terms.
 const DRIFT_PPM: u32 = 50_000;
 
 impl World {
@@ -540,8 +540,8 @@ impl World {
         self.messages.push((self.now_us + delay, message));
     }
 
-    /// 4 ms of true time. `holder_ppm` is how much the holder's clock is slow, `observer_ppm` how
-    /// much the observer's is fast.
+    /// Advances true time by 4 ms. The holder's clock is slow by `holder_ppm`, and the observer's
+    /// is fast by `observer_ppm`.
     fn step(&mut self, holder_ppm: i64, observer_ppm: i64) -> Result<(), TestCaseError> {
         self.now_us += 4_000;
         self.holder_clock_us += 4_000_u64.saturating_add_signed(-4_000 * holder_ppm / 1_000_000);
@@ -645,7 +645,7 @@ proptest! {
                     break;
                 }
             }
-            // The holder dies, or is cut off: it is reaped in the end.
+            // The holder dies or is partitioned, so its lease must eventually be reaped.
             world.renewals_get_through = false;
             for _ in 0..250 * 40 {
                 if world.reaped {

@@ -11,7 +11,8 @@ use crate::id::JobId;
 use crate::limits::{EARLY_LOOKUP_TICK, OUTCOME_POLL};
 use crate::time::{Instant, micros};
 
-/// A lookup at every tick would cost a busy node a few per cent of its share of the database.
+/// The ticks between lookups that are unlikely to find an outcome. A lookup at every tick would add
+/// a few percent to a busy node's database load.
 const UNLIKELY_TICKS: u32 = 8;
 
 #[derive(Debug, Default)]
@@ -25,7 +26,8 @@ impl EarlyLookups {
         self.schedule(now, job, EARLY_LOOKUP_TICK);
     }
 
-    /// Schedules a single lookup, at the next tick. Its ticks are further apart if it `is_unlikely` to help.
+    /// Schedules a single lookup at the next tick. Uses a coarser tick if the lookup `is_unlikely`
+    /// to find an outcome.
     pub(super) fn add_once(&mut self, now: Instant, job: JobId, is_unlikely: bool) {
         let tick = EARLY_LOOKUP_TICK * if is_unlikely { UNLIKELY_TICKS } else { 1 };
         self.due.entry(last_tick(now + tick, tick)).or_default().push((job, OUTCOME_POLL));

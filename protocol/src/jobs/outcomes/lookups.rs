@@ -5,7 +5,7 @@ use std::collections::{HashSet, VecDeque};
 use crate::id::JobId;
 use crate::limits::{LOOKUP_JOBS_MAX, LOOKUP_TURNS_MAX};
 
-/// First in, first out, each job once.
+/// A FIFO queue of jobs without duplicates.
 #[derive(Debug, Default)]
 struct Fifo {
     order: VecDeque<JobId>,
@@ -31,42 +31,43 @@ impl Fifo {
     }
 }
 
-/// Which jobs to look up next: those mentioned, in the order of their mention, and then those whose
-/// turn it is. Holds about as many as are waited for.
+/// The order of lookups: first the jobs that may have finished, and then a rotation of all awaited
+/// jobs. Its size is about the number of awaited jobs.
 #[derive(Debug, Default)]
 pub(super) struct LookupQueue {
     mentioned: Fifo,
-    /// Every job that is waited for, the one looked up longest ago first.
+    /// All awaited jobs, least recently looked up first.
     turns: Fifo,
-    /// Turns still to be given before the next poll.
+    /// The number of jobs still to take from the rotation before the next poll.
     due: usize,
 }
 
 impl LookupQueue {
-    /// A caller waits for this job now: it may have ended already.
+    /// Adds a newly awaited job and prioritizes it, because it may have finished already.
     pub(super) fn add(&mut self, job: JobId) {
         self.mentioned.push(job);
         self.turns.push(job);
     }
 
-    /// A caller waits for this job now, but it need not be looked up at once.
+    /// Adds a newly awaited job to the rotation, without an immediate lookup.
     pub(super) fn add_turn(&mut self, job: JobId) {
         self.turns.push(job);
     }
 
-    /// This job may have ended.
+    /// Prioritizes a job that may have finished.
     pub(super) fn mention(&mut self, job: JobId) {
         self.mentioned.push(job);
     }
 
-    /// Gives up to [`LOOKUP_TURNS_MAX`] turns, and forgets what nobody waits for any more.
+    /// Drops the jobs that are no longer awaited, and makes up to [`LOOKUP_TURNS_MAX`] jobs of the
+    /// rotation due.
     pub(super) fn begin_turns(&mut self, is_waited_for: impl Fn(&JobId) -> bool) {
         self.turns.retain(&is_waited_for);
         self.mentioned.retain(is_waited_for);
         self.due = self.turns.order.len().min(LOOKUP_TURNS_MAX);
     }
 
-    /// Up to [`LOOKUP_JOBS_MAX`] jobs, each once.
+    /// Takes up to [`LOOKUP_JOBS_MAX`] distinct jobs to look up.
     pub(super) fn next_batch(&mut self, is_waited_for: impl Fn(&JobId) -> bool) -> Vec<JobId> {
         let mut batch = Fifo::default();
         while batch.order.len() < LOOKUP_JOBS_MAX

@@ -12,19 +12,20 @@ use crate::id::JobId;
 use crate::limits::EARLY_LOOKUP_TICK;
 use crate::time::Instant;
 
-/// About what a node needs for an empty job.
+/// The initial delay, which is roughly the latency of a no-op job.
 const FIRST_DELAY: Duration = Duration::from_millis(4);
 
-/// Timers resolve no less, and a lookup takes about as long.
+/// The minimum delay. Timers are no more precise, and a lookup takes about as long.
 const DELAY_MIN: Duration = Duration::from_micros(500);
 
-/// With gaps that triple from a quarter of the delay, these cover a job that takes four times as long.
+/// The maximum number of follow-up lookups. Their gaps triple from a quarter of the delay, so they
+/// cover a job that takes four times the delay.
 const REPEATS_MAX: u32 = 3;
 
 /// After this many successes in a row, the delay is probably far too long.
 const STREAK: u32 = 8;
 
-/// What the recent jobs of a handler have shown.
+/// The lookup timing learned from a handler's recent jobs.
 #[derive(Clone, Copy, Debug)]
 struct Estimate {
     delay: Duration,
@@ -45,7 +46,8 @@ struct Paced {
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The names are constants of the program, which bounds their number.
+    /// The estimate of each handler. The map is bounded, because the names are compile-time
+    /// constants.
     estimates: HashMap<&'static str, Estimate>,
     jobs: HashMap<JobId, Paced>,
     due: BTreeSet<(Instant, JobId)>,
@@ -67,7 +69,8 @@ impl Pace {
         Some(job)
     }
 
-    /// Learns from the next lookup of `job`. After a hint, that shortens a delay which was too long.
+    /// Marks `job` so that its next lookup updates the estimate. After a hint, this shortens a
+    /// delay that was too long.
     pub(super) fn mark_asked(&mut self, job: JobId) {
         if let Some(paced) = self.jobs.get_mut(&job) {
             paced.is_asked = true;

@@ -27,7 +27,7 @@ impl OwnWatches {
         self.jobs.push(job);
     }
 
-    /// Returns the awaited jobs to watch now. Of too many, the newest are chosen.
+    /// Returns the awaited jobs to watch now. If there are too many, the newest are chosen.
     pub(super) fn take<T>(&mut self, now: Instant, awaited: &HashMap<JobId, T>) -> Vec<JobId> {
         if self.repeat_at <= now {
             (self.repeat_at, self.due_at) = (now + WATCH_AGAIN, Some(now));

@@ -33,18 +33,19 @@ impl Wakes {
         self.is_requested |= self.last.is_none_or(|last| now >= last + interval);
     }
 
-    /// A claim came back full. The group is woken for a new backlog, and reminded of a known one.
+    /// Records a full claim. Wakes the group at once for a new backlog, and once per `interval` for
+    /// a known one.
     pub(super) fn found_backlog(&mut self, now: Instant, interval: Duration) {
         self.is_requested |= !self.is_backlog_known;
         self.remind(now, interval);
     }
 
-    /// A claim came back short, so a requested wake would find nothing.
+    /// Records a short claim, and cancels any requested wake, which would find no jobs.
     pub(super) fn found_empty(&mut self) {
         (self.is_requested, self.is_backlog_known) = (false, false);
     }
 
-    /// A peer has woken the group.
+    /// Records that a peer has woken the group.
     pub(super) fn received(&mut self, now: Instant, roles: &Roles) {
         let pause = pause(roles);
         let extra = pause / count(roles.group().len() + 1) * count(roles.rank() + 1);

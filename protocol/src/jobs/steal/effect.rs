@@ -4,28 +4,28 @@ use crate::id::{JobId, NodeId, Owner};
 use crate::job::{Claim, ClaimedJob};
 use crate::member::Member;
 
-/// What a thief asks for.
+/// An action that the thief requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Send a request; [`Input::Offer`](super::Input::Offer) is the answer.
     Ask {
         /// The victim, to be asked at its steal port.
         victim: Box<Member>,
-        /// Numbers the request.
+        /// The request's sequence number.
         seq: u32,
-        /// Most jobs to be offered, at least 1.
+        /// The maximum number of jobs to offer. At least 1.
         max: u32,
     },
     /// Transfer these claims in the store, from the victim to this node;
     /// [`Input::Transferred`](super::Input::Transferred) is the answer.
     Transfer {
-        /// The victim, which holds them.
+        /// The victim, which holds the claims.
         victim: Owner,
         /// The offer's number.
         offer: u64,
         /// The claims as offered.
         claims: Vec<Claim>,
-        /// Of these the whole job is wanted.
+        /// The jobs that were offered by reference, and that the store must return in full.
         fetch: Vec<JobId>,
     },
     /// Ask the store which unstarted claims this node holds;
@@ -35,36 +35,36 @@ pub enum Effect {
         victim: Owner,
         /// The offer's number.
         offer: u64,
-        /// What this node holds if the transfer was done.
+        /// The claims that this node holds if the transfer was committed.
         claims: Vec<Claim>,
     },
-    /// Tell the victim what this node got.
+    /// Report to the victim which jobs this node took.
     Settle {
         /// The victim.
         victim: NodeId,
         /// The offer's number.
         offer: u64,
-        /// The jobs that are this node's.
+        /// The jobs that this node now owns.
         taken: Vec<JobId>,
     },
-    /// Put these jobs into the deque, for permits that were acquired.
+    /// Put these jobs into the deque, using acquired space.
     Push {
         /// The jobs, claimed by this node.
         jobs: Vec<ClaimedJob>,
         /// The victim.
         from: NodeId,
     },
-    /// Release permits of the deque.
+    /// Release unused deque space.
     Release {
-        /// Their number, at least 1.
+        /// The number of units. At least 1.
         permits: usize,
     },
-    /// Acquire permits of the deque; [`Input::Idle`](super::Input::Idle) is the answer, without
-    /// permits if there are none.
+    /// Acquire deque space. [`Input::Idle`](super::Input::Idle) is the answer, even if no space is
+    /// available.
     Acquire,
     /// Set the number of queued jobs at or below which the deque looks for more.
     LowWater {
-        /// That number.
+        /// The low-water mark.
         jobs: usize,
     },
 }

@@ -19,14 +19,15 @@ use crate::time::{Instant, micros};
 #[derive(Clone, Debug)]
 struct Peer {
     member: Member,
-    /// What it said last of its load, in this generation.
+    /// The peer's latest load report in its current generation.
     load: Option<Load>,
-    /// What it would give: by its load, or by what it said to this node since.
+    /// The number of jobs that the peer could offer, according to its load report or a later hint
+    /// or reply.
     stealable: u32,
-    /// When that was so, as far as the time in the network does not count.
+    /// When `stealable` was measured, ignoring network delay.
     as_of: Instant,
     round_trip: Option<Duration>,
-    /// Whether its last answer was empty: it remembers this node.
+    /// Whether the peer's last offer was empty, which registers this node as a lifeline.
     registered: bool,
     /// Whether this node has asked again after a refusal, although the peer's load has not changed.
     is_retried: bool,
@@ -38,13 +39,13 @@ struct Avoided {
     failures: u32,
 }
 
-/// The present members but for this node; at most [`MEMBERS_MAX`].
+/// The present members other than this node. Holds at most [`MEMBERS_MAX`].
 #[derive(Clone, Debug)]
 pub(super) struct KnownPeers {
     me: NodeId,
     known: BTreeMap<NodeId, Peer>,
     avoided: BTreeMap<NodeId, Avoided>,
-    /// Of those whose last request was answered.
+    /// The round-trip times of the peers that answered their last request.
     answers: RoundTrips,
     lifelines: Vec<NodeId>,
     transfer_time: Duration,
@@ -67,14 +68,15 @@ impl KnownPeers {
         }
     }
 
-    /// How busy this node is.
+    /// Sets this node's load.
     pub(super) fn set_own(&mut self, own: Load) {
         self.own = own;
     }
 
-    /// Forgets earlier refusals, because this node may have been as busy as its victims then. A victim
-    /// whose slots are taken by long jobs sends no new load report to prompt a retry. A second refusal stands
-    /// until this node has been busy again, because the victim may have only jobs that it cannot take.
+    /// Forgets earlier refusals, because this node may have been as busy as its victims then. A
+    /// victim whose slots are taken by long jobs sends no new load report to prompt a retry. A
+    /// second refusal is kept until this node has been busy again, because the victim may have only
+    /// jobs that this node cannot take.
     pub(super) fn slot_freed(&mut self, now: Instant) {
         let was_busy = self.own.running >= self.own.slots;
         self.freed_at = if was_busy { now } else { self.freed_at };
@@ -85,7 +87,7 @@ impl KnownPeers {
         }
     }
 
-    /// Takes in an event; returns the members whose generation has ended.
+    /// Applies a membership event, and returns the members whose generation has ended.
     pub(super) fn apply(&mut self, event: &MembershipEvent) -> Vec<NodeId> {
         let mut ended = Vec::new();
         self.upsert(&event.member, &mut ended);
@@ -133,7 +135,7 @@ impl KnownPeers {
         self.known.get(id).map(|peer| &peer.member)
     }
 
-    /// Takes in a load of a generation that is known; returns whether it was news.
+    /// Records a load report. Returns `false` if it is stale or from an unknown generation.
     pub(super) fn observe(&mut self, now: Instant, report: &LoadReport) -> bool {
         let Some(peer) = self.known.get_mut(&report.node) else { return false };
         if peer.member.generation != report.generation
@@ -147,7 +149,7 @@ impl KnownPeers {
         true
     }
 
-    /// `from` says that it would give `stealable` jobs.
+    /// Records a hint that `from` could offer `stealable` jobs.
     pub(super) fn hinted(&mut self, now: Instant, from: &NodeId, stealable: u32) {
         if let Some(peer) = self.known.get_mut(from) {
             peer.stealable = stealable;
@@ -155,7 +157,8 @@ impl KnownPeers {
         }
     }
 
-    /// Notes that `id` has offered `jobs` for the request that was `sent`, with or without its load.
+    /// Records that `id` has offered `jobs` jobs for the request sent at `sent`. `told_load` is
+    /// whether the offer included a new load report.
     pub(super) fn answered(
         &mut self,
         id: &NodeId,
@@ -172,7 +175,7 @@ impl KnownPeers {
         if jobs == 0 && sent < self.freed_at {
             peer.stealable = peer.load.map_or(0, |load| load.stealable);
         } else if jobs == 0 {
-            // Whatever its load says: it does not give it to this node now.
+            // Regardless of its load, the peer has no jobs for this node now.
             peer.stealable = 0;
         } else if !told_load {
             let jobs = u32::try_from(jobs).unwrap_or(u32::MAX);
@@ -180,30 +183,31 @@ impl KnownPeers {
         }
     }
 
-    /// `id` did not answer: it is avoided for a while, twice as long each time.
+    /// Records that `id` did not answer, and avoids it with exponential backoff.
     pub(super) fn failed(&mut self, now: Instant, id: &NodeId, rng: &mut fastrand::Rng) {
         if !self.known.contains_key(id) {
             return;
         }
-        // It may have become far.
+        // The peer's latency may have increased.
         self.answers.forget(id);
         let failures = self.avoided.get(id).map_or(0, |avoided| avoided.failures);
         let backoff = backoff(STEAL_BACKOFF, failures, STEAL_BACKOFF_MAX);
-        // Up to a quarter more, so that peers who failed together do not return together.
+        // Add up to a quarter as jitter, so that peers that failed together are not retried
+        // together.
         let jitter = Duration::from_micros(rng.u64(0..=micros(backoff) / 4));
         let avoided =
             Avoided { until: now + backoff + jitter, failures: failures.saturating_add(1) };
         self.avoided.insert(id.clone(), avoided);
     }
 
-    /// How long `id` has to answer: three of its round trips by RFC 6298, for it may take a connection and a handshake
-    /// first; as long as may be while none is measured.
+    /// Returns the timeout for a request to `id`. It is three times the RFC 6298 timeout, to allow
+    /// for connecting and a handshake, or the maximum if no round trip has been measured.
     pub(super) fn ask_timeout(&self, id: &NodeId) -> Duration {
         let measured = self.answers.of(id).and(self.answers.timeout(id));
         measured.map_or(ASK_TIMEOUT, |one| (3 * one).clamp(ASK_TIMEOUT_MIN, ASK_TIMEOUT))
     }
 
-    /// The store took so long to transfer.
+    /// Records how long a transfer took in the store.
     pub(super) fn transfer_took(&mut self, took: Duration) {
         self.transfer_time = smooth(Some(self.transfer_time), took);
     }
@@ -212,14 +216,14 @@ impl KnownPeers {
         self.known.get(id).map(|peer| now.saturating_since(peer.as_of))
     }
 
-    /// Nobody remembers this node.
+    /// Forgets this node's lifeline registrations.
     pub(super) fn unregister(&mut self) {
         for peer in self.known.values_mut() {
             peer.registered = false;
         }
     }
 
-    /// Who has something that is worth the trip, by id.
+    /// Returns the peers that are worth stealing from, sorted by id.
     pub(super) fn candidates(&self, now: Instant) -> Vec<(NodeId, Prospect)> {
         self.known
             .iter()
@@ -228,12 +232,12 @@ impl KnownPeers {
             .collect()
     }
 
-    /// The peers to register with as an idle node.
+    /// Iterates over the lifelines that this node has yet to register with.
     pub(super) fn lifelines(&self, now: Instant) -> impl Iterator<Item = &NodeId> {
         self.lifelines.iter().filter(move |id| self.is_missing(id) && !self.is_avoided(now, id))
     }
 
-    /// When the next peer that is avoided, and would be asked otherwise, is not avoided any more.
+    /// Returns the earliest end of a backoff among the peers that would otherwise get a request.
     pub(super) fn next_return(&self, now: Instant) -> Option<Instant> {
         let missed = |id: &NodeId| {
             self.known.get(id).is_some_and(|p| self.is_candidate(p))
@@ -246,7 +250,7 @@ impl KnownPeers {
             .min()
     }
 
-    /// The longest time that a steal from one of those with jobs would take, as far as measured.
+    /// Returns the longest measured steal time among the peers that have jobs.
     pub(super) fn longest_trip(&self) -> Option<Duration> {
         self.known
             .values()
@@ -286,8 +290,8 @@ impl KnownPeers {
     }
 }
 
-/// A smoothed duration that falls fast and rises slowly: the first sample includes opening a
-/// connection, and a stall is not a distance.
+/// Updates a smoothed duration that falls fast and rises slowly, because the first sample includes
+/// connecting, and a stall does not reflect network latency.
 fn smooth(known: Option<Duration>, sample: Duration) -> Duration {
     match known {
         None => sample,

@@ -11,12 +11,12 @@ use crate::transport::rates::Rates;
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// A sliding window of one second a peer.
+/// A per-peer rate limiter with a sliding window of one second.
 ///
-/// Only requests that were let through count, so a peer that does not listen still gets its share. A
-/// peer that was silent for a second is forgotten; beyond [`RATE_LIMIT_PEERS_MAX`] the one whose last
-/// request is oldest. New names gain nothing beyond the shares of [`MACHINE_NODES_MAX`] peers, which is what one
-/// address has.
+/// Only allowed requests count, so a peer that ignores refusals still gets its quota. A peer is
+/// forgotten after a second of silence, and the least recently active peer is evicted beyond
+/// [`RATE_LIMIT_PEERS_MAX`]. Each IP address is also limited to the quota of [`MACHINE_NODES_MAX`]
+/// peers, so new names cannot bypass the limit.
 #[derive(Clone, Debug)]
 pub struct RateLimit {
     per_second: usize,
@@ -26,7 +26,8 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Lets `per_second` requests of each peer through, at most [`STEAL_RATE_MAX`]. 0: all.
+    /// Creates a limit of `per_second` requests per peer, capped at [`STEAL_RATE_MAX`]. 0 disables
+    /// the limit.
     pub fn new(per_second: u32) -> Self {
         Self {
             per_second: per_second.min(STEAL_RATE_MAX) as usize,
@@ -41,7 +42,7 @@ impl RateLimit {
         self.per_second == 0 || self.allow(now, peer) && self.by_machine.admit(now, source)
     }
 
-    /// The same by its name alone.
+    /// Like `allow_from`, without the limit per address.
     pub(crate) fn allow(&mut self, now: Instant, peer: &NodeId) -> bool {
         if self.per_second == 0 {
             return true;
@@ -67,7 +68,7 @@ impl RateLimit {
         true
     }
 
-    /// Peers that have a window.
+    /// Returns the number of tracked peers.
     pub fn peers(&self) -> usize {
         self.windows.len()
     }

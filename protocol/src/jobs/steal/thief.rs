@@ -1,16 +1,16 @@
 //! The thief's state machine: decides when and from whom to steal, and takes ownership of the
 //! offered jobs.
 //!
-//! Deque permits arrive with [`Input::Idle`] and are held only while a request or a transfer is in
-//! flight. Unused permits are released immediately ([`Effect::Release`]). When the thief later
-//! learns of work that is worth stealing, it requests permits again ([`Effect::Acquire`]).
+//! Deque space arrives with [`Input::Idle`] and is held only while a request or a transfer is in
+//! flight. Unused space is released immediately ([`Effect::Release`]). When the thief later learns
+//! of work that is worth stealing, it requests space again ([`Effect::Acquire`]).
 //!
 //! A thief that is far from its victims requests work before its deque is empty. It sets the
 //! deque's low-water mark to the number of jobs that the node completes during one steal.
 //!
 //! The thief sends no requests while a transfer is in flight, because the result determines whether
 //! the deque is still low, and because victims rate-limit their peers. However the transfer ends,
-//! its unused permits are released. If a victim is still worth asking, the deque decides whether to
+//! its unused space is released. If a victim is still worth asking, the deque decides whether to
 //! hand out more.
 //!
 //! If no victim is worth asking, the thief registers with its lifelines, using one request each,
@@ -45,14 +45,14 @@ use crate::store::Transferred;
 use crate::time::{Instant, micros};
 use crate::wire::stream::Offer;
 
-/// How a thief is set up.
+/// The settings of a thief.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StealConfig {
-    /// Most jobs asked of one victim at a time, 1 to [`STEAL_BATCH_MAX`].
+    /// The maximum number of jobs per request, from 1 to [`STEAL_BATCH_MAX`].
     pub max_steal_batch: usize,
-    /// Requests in flight at a time, at least 1. Each is to another victim.
+    /// The maximum number of requests in flight, each to a different victim. At least 1.
     pub asks_max: usize,
-    /// The capacity of this node's deque: half of it is the most that a low water asks for.
+    /// The capacity of this node's deque. The low-water mark is capped at half of it.
     pub capacity: usize,
 }
 
@@ -66,46 +66,46 @@ impl Default for StealConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// No connection.
+    /// The victim could not be reached.
     #[error("failed to connect to the node to steal from")]
     Unreachable,
-    /// No answer in time.
+    /// The victim did not reply in time.
     #[error("the steal request timed out")]
     TimedOut,
-    /// The connection ended, or what came is no answer.
+    /// The connection was closed, or the reply was invalid.
     #[error("the connection was lost during the steal request")]
     Broken,
 }
 
-/// What a thief is told.
+/// An input to the thief.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The deque has permits for jobs and wants them; or, with none, in answer to
-    /// [`Effect::Acquire`], it does not.
+    /// The deque has space to fill. In answer to [`Effect::Acquire`], the space is 0 if the deque
+    /// wants no jobs.
     Idle {
-        /// Permits that come with this.
+        /// The units of deque space that the thief may fill.
         permits: usize,
         /// This node's load.
         own: Load,
     },
-    /// Members come, go, and are suspected. A suspect is asked nothing new.
+    /// The membership has changed. A suspected member gets no new requests.
     Membership(MembershipEvent),
-    /// A peer's load, as gossip brings it.
+    /// A peer's load report, from gossip.
     Load(LoadReport),
     /// A lifeline says that it has work.
     Hint {
         /// The lifeline.
         from: NodeId,
-        /// The number of jobs that it would give.
+        /// The number of jobs that the peer could offer.
         stealable: u32,
     },
-    /// The answer to [`Effect::Ask`], or that there is none. Only the first to a request counts.
+    /// The result of [`Effect::Ask`]. Only the first result for each request counts.
     Offer {
         /// The victim.
         victim: NodeId,
         /// The request's number.
         seq: u32,
-        /// What the victim said.
+        /// The victim's offer, or the reason that none arrived.
         answer: Result<Offer, AskError>,
     },
     /// The answer to [`Effect::Transfer`].
@@ -114,10 +114,10 @@ pub enum Input {
         victim: Owner,
         /// The offer's number.
         offer: u64,
-        /// What this node got.
+        /// The claims that were transferred to this node.
         moved: Result<Vec<Transferred>, TransferError>,
     },
-    /// The answer to [`Effect::ReadBack`]. An error is tried again at the next time-out.
+    /// The answer to [`Effect::ReadBack`]. After an error, the read is retried at the next timeout.
     ReadBack {
         /// The victim of the transfer.
         victim: Owner,
@@ -126,21 +126,20 @@ pub enum Input {
         /// The unstarted claims that this node holds.
         held: Result<Vec<Claim>, TransferError>,
     },
-    /// The lease is lost: what this generation was about to get is not to be had. All requests and
-    /// transfers are forgotten, and their permits released.
+    /// The lease is lost. All requests and transfers are abandoned, and their space is released.
     LeaseLost,
-    /// Nobody is asked while this is true; transfers in flight are followed to their end.
+    /// Pauses (`true`) or resumes (`false`) new requests. Transfers in flight still complete.
     Paused(bool),
-    /// Nobody is asked from now on; transfers in flight are followed to their end.
+    /// Stops new requests permanently. Transfers in flight still complete.
     Close,
 }
 
-/// What has been counted since the start.
+/// The thief's cumulative counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StealCounters {
     /// Requests sent.
     pub steals_initiated: u64,
-    /// Offers of which this node got something.
+    /// The offers from which this node took at least one job.
     pub steals_succeeded: u64,
     /// Jobs that this node got.
     pub jobs_stolen_in: u64,
@@ -156,19 +155,19 @@ struct Ask {
     lifeline: bool,
 }
 
-/// Decides whom to steal from, and follows each steal to its end.
+/// The state machine that chooses victims and drives each steal to completion.
 #[derive(Debug)]
 pub struct Thief {
     config: StealConfig,
     rng: fastrand::Rng,
-    /// When it last looked whom to ask: a peer whose return lies after that is still waited for.
+    /// When victims were last considered. Backoffs that end later still need a timer.
     now: Instant,
     peers: KnownPeers,
     asks: BTreeMap<NodeId, Ask>,
     transfers: Transfers,
     last_seq: u32,
     own: Load,
-    /// Permits in hand; none between inputs.
+    /// The deque space that is not assigned to a request. Always 0 between inputs.
     permits: usize,
     wants_work: bool,
     acquiring: bool,
@@ -180,8 +179,8 @@ pub struct Thief {
 }
 
 impl Thief {
-    /// The thief of node `me`, which knows nobody yet. `seed` decides its random choices. Values of
-    /// `config` outside their ranges count as the nearest inside.
+    /// Creates the thief of node `me`, with no known peers. `seed` determines its random choices.
+    /// Values of `config` are clamped to their ranges.
     pub fn new(me: NodeId, config: StealConfig, seed: u64) -> Self {
         let config = StealConfig {
             max_steal_batch: config.max_steal_batch.clamp(1, STEAL_BATCH_MAX),
@@ -208,12 +207,13 @@ impl Thief {
         }
     }
 
-    /// What has been counted.
+    /// Returns the cumulative counters.
     pub fn counters(&self) -> StealCounters {
         self.counters
     }
 
-    /// How old the load was for which `victim` is being asked; `None` where it is asked as a lifeline, or not at all.
+    /// Returns the age of the load report behind the pending request to `victim`. Returns `None` if
+    /// there is no request, or it is a lifeline registration.
     pub fn load_age(&self, victim: &NodeId) -> Option<Duration> {
         let ask = self.asks.get(victim).filter(|ask| !ask.lifeline)?;
         self.peers.load_age(ask.sent, victim)
@@ -360,7 +360,7 @@ impl Thief {
             return;
         }
         if self.paused {
-            // The request was sent before the pause, but the jobs may be younger than that.
+            // The request predates the pause, but the offered jobs may not, so decline them.
             let (victim, offer) = (victim.clone(), offer.offer);
             self.effects.push_back(Effect::Settle { victim, offer, taken: Vec::new() });
             return;
@@ -383,8 +383,9 @@ impl Thief {
         self.release();
     }
 
-    /// The next peer to ask, and among how many it was chosen; a lifeline when there is nobody
-    /// better, and no victim that may still offer something.
+    /// Returns the next peer to request jobs from, the number of candidates, and whether the peer
+    /// is a lifeline. A lifeline is chosen only if no victim is available and no steal request is
+    /// pending.
     fn choose(&mut self) -> Option<(NodeId, usize, bool)> {
         let mut candidates = self.peers.candidates(self.now);
         candidates.retain(|(id, _)| !self.asks.contains_key(id));
@@ -400,7 +401,8 @@ impl Thief {
         open.first().map(|id| ((*id).clone(), open.len(), true))
     }
 
-    /// Uses the permits in hand, releases the rest, and asks for more where there is use for it.
+    /// Sends requests for the available space, releases the rest, and acquires more if a victim
+    /// remains.
     fn pursue(&mut self) {
         while self.may_ask() && self.asks.len() < self.config.asks_max {
             if self.permits == 0 && self.acquiring {
@@ -438,7 +440,8 @@ impl Thief {
         }
     }
 
-    /// The number of jobs that this node works off during the longest likely steal.
+    /// Sets the low-water mark to the number of jobs that this node finishes during the slowest
+    /// likely steal.
     fn update_low_water(&mut self) {
         let jobs = match self.peers.longest_trip() {
             Some(trip) if self.own.service_us > 0 => {
@@ -448,7 +451,8 @@ impl Thief {
             }
             _ => 0,
         };
-        // It rises at once and falls by halves: a round trip that varies is no news each time.
+        // Raise the mark at once, but lower it only when it has halved, so that jitter does not
+        // cause constant updates.
         if jobs > self.low_water || jobs < self.low_water.div_ceil(2) {
             self.low_water = jobs;
             self.effects.push_back(Effect::LowWater { jobs });
@@ -480,7 +484,7 @@ impl Machine for Thief {
         }
     }
 
-    /// Counts overdue answers as lost, and asks again whom it avoided.
+    /// Treats overdue replies as lost, and retries the peers whose backoff has ended.
     fn handle_timeout(&mut self, now: Instant) {
         self.time_out(now);
     }
@@ -489,7 +493,7 @@ impl Machine for Thief {
         self.effects.pop_front()
     }
 
-    /// When the next answer is overdue, or a peer that was avoided may be asked again.
+    /// Returns when the next reply is overdue, or the next backoff ends.
     fn poll_timeout(&self) -> Option<Instant> {
         let asks = self.asks.values().map(|ask| ask.expires);
         let returns = self.may_ask().then(|| self.peers.next_return(self.now)).flatten();

@@ -11,19 +11,19 @@ use crate::store::Transferred;
 use crate::time::Instant;
 use crate::wire::stream::OfferedJob;
 
-/// Why the store did not say what the outcome of a transfer, or of a reading back, was.
+/// The error of a transfer or a read-back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// The store is as it was before, for certain.
+    /// The request was certainly not committed.
     #[error("the store did not execute the request")]
     Undone,
-    /// It may have been done.
+    /// The request may have been committed.
     #[error("the store's response was lost, so the request may or may not have been committed")]
     Unknown,
 }
 
-/// An offer, by its victim's generation and its number there.
+/// Identifies an offer by its victim and its number.
 pub(super) type Key = (Owner, u64);
 
 #[derive(Clone, Debug)]
@@ -32,12 +32,12 @@ struct Transfer {
     sent: Instant,
     /// When the store's answer is overdue.
     deadline: Instant,
-    /// Readings back so far; 0 while the transfer's own answer is awaited.
+    /// The number of read-backs so far. 0 while awaiting the reply to the transfer itself.
     tries: u32,
 }
 
 impl Transfer {
-    /// What this node holds if the transfer was done.
+    /// Iterates over the claims that this node holds if the transfer was committed.
     fn claims_after(&self) -> impl Iterator<Item = Claim> + '_ {
         self.jobs.values().map(|offered| {
             let claim = offered.claim();
@@ -49,17 +49,17 @@ impl Transfer {
 /// How a transfer ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Concluded {
-    /// How many jobs were offered: the permits that are kept for them.
+    /// The number of offered jobs, which equals the space reserved for them.
     pub(super) offered: usize,
-    /// What is this node's by the store.
+    /// The jobs that the store has transferred to this node.
     pub(super) taken: Vec<JobId>,
-    /// Of these, the jobs that it can run.
+    /// The transferred jobs whose full data is available, so that they can be queued.
     pub(super) jobs: Vec<ClaimedJob>,
     /// When the transfer was sent.
     pub(super) sent: Instant,
 }
 
-/// The transfers in flight; bounded by the permits that were acquired for them.
+/// The transfers in flight. The acquired deque space bounds their number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transfers {
     in_flight: BTreeMap<Key, Transfer>,
@@ -97,8 +97,8 @@ impl Transfers {
         effect
     }
 
-    /// The store's answer to the transfer itself, however late. An answer that was lost leads to a
-    /// reading back.
+    /// Handles the store's reply to a transfer, even a late one. If the reply was lost, requests a
+    /// read-back.
     pub(super) fn answered(
         &mut self,
         now: Instant,
@@ -134,8 +134,8 @@ impl Transfers {
         self.conclude(key, moved)
     }
 
-    /// For each answer that is overdue: the reading back to ask for, or the permits that were kept for a
-    /// transfer that is given up.
+    /// Returns a read-back request for each overdue transfer, or its reserved space if the transfer
+    /// is abandoned.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Vec<Result<Effect, usize>> {
         let overdue = |transfer: &Transfer| transfer.deadline <= now;
         let keys: Vec<Key> = self
@@ -147,7 +147,7 @@ impl Transfers {
         keys.iter().map(|key| self.read_back(now, key)).collect()
     }
 
-    /// Forgets all transfers; returns the permits that are kept for them.
+    /// Abandons all transfers, and returns the space reserved for them.
     pub(super) fn clear(&mut self) -> usize {
         let kept = self.in_flight.values().map(|transfer| transfer.jobs.len()).sum();
         self.in_flight.clear();
@@ -176,8 +176,8 @@ impl Transfers {
             concluded.taken.push(claim.job);
             let whole = match known {
                 OfferedJob::Whole(job) => Some(job),
-                // Without the whole job it is this node's by the store alone: the node readopts it
-                // when it next lists its claims.
+                // A job without its data cannot be queued. The node's next audit recovers the
+                // claim.
                 OfferedJob::Named(_) => job.filter(|job| job.spec.id == claim.job),
             };
             concluded.jobs.extend(whole.map(|job| ClaimedJob { token: claim.token, ..job }));

@@ -9,33 +9,33 @@ use std::time::Duration;
 
 use crate::time::micros;
 
-/// What is known of a possible victim.
+/// The estimates for a potential victim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prospect {
-    /// Jobs that it would give to a thief.
+    /// The number of jobs that the victim could offer.
     pub stealable: u32,
-    /// How long one of its jobs holds a slot, in microseconds; 0 while unknown.
+    /// The victim's slot time per job in microseconds, or 0 if unknown.
     pub service_us: u32,
-    /// Jobs that it runs at once.
+    /// The victim's number of slots.
     pub slots: u32,
-    /// The round trip to it and the transfer in the store; zero while unmeasured.
+    /// The round-trip time to the victim plus the store's transfer time, or zero if unmeasured.
     pub cost: Duration,
-    /// Jobs that it would have to give for the two to be equally busy.
+    /// The number of jobs to move so that victim and thief are equally busy.
     pub surplus: u32,
 }
 
-/// What a job is thought to take where none has run yet, to compare with others.
+/// The job duration assumed for a victim that has not run any job yet.
 const SERVICE_US_ASSUMED: u32 = 10_000;
 
 impl Prospect {
-    /// How long it would need to work its backlog off by itself, in microseconds.
+    /// Returns how long the victim would need to drain its backlog alone, in microseconds.
     pub fn drain_us(&self) -> u64 {
         let service = if self.service_us == 0 { SERVICE_US_ASSUMED } else { self.service_us };
         u64::from(self.stealable) * u64::from(service) / u64::from(self.slots.max(1))
     }
 
-    /// Whether it is busier than this node, and its jobs would start sooner here than there. What is
-    /// unknown counts as worth it: one trip makes it known.
+    /// Returns `true` if the victim is busier than this node, and its jobs would start sooner here.
+    /// An unmeasured victim counts as worthwhile, because one request measures it.
     pub fn is_worth_a_trip(&self) -> bool {
         let unknown = self.service_us == 0 || self.cost.is_zero();
         let outlasts = unknown || self.drain_us() > micros(self.cost);
@@ -43,10 +43,11 @@ impl Prospect {
     }
 }
 
-/// The better of two random prospects, by the time they need to drain: always taking the fullest
-/// would send every thief to the same victim. The two may be the same one, so that the least of
-/// them is chosen now and then too. Source: Mitzenmacher, *The power of two choices in randomized
-/// load balancing* (IEEE TPDS 2001).
+/// Picks two random prospects, and returns the index of the one with the longer drain time. Always
+/// choosing the busiest would send every thief to the same victim. Both picks may be the same, so
+/// even the least busy prospect is sometimes chosen.
+///
+/// Source: Mitzenmacher, *The power of two choices in randomized load balancing* (IEEE TPDS 2001).
 pub fn better_of_two(rng: &mut fastrand::Rng, prospects: &[Prospect]) -> Option<usize> {
     if prospects.is_empty() {
         return None;
@@ -95,7 +96,8 @@ mod tests {
         for _ in 0..9_000 {
             chosen[better_of_two(&mut rng, &prospects).unwrap()] += 1;
         }
-        // Of nine pairs, one has only the least, three at best the middle one, five the best.
+        // Of the nine possible pairs, the smallest backlog wins one, the middle three and the
+        // largest five.
         for (n, of_nine) in chosen.into_iter().zip([1, 5, 3]) {
             assert!((of_nine * 1_000 - 150..of_nine * 1_000 + 150).contains(&n), "{chosen:?}");
         }

@@ -1,8 +1,9 @@
 //! Fills the chunks of batch handlers, and decides when each goes to the executor.
 //!
-//! A job joins a chunk at the moment when it would have gone to the executor, but spends no credit and
-//! stays an unstarted claim. A node whose slots are busy therefore gathers nothing. A due chunk gets the
-//! next credit for which its tenant and its queue have a slot, unless a higher priority is queued.
+//! A job joins a chunk at the moment when it would have gone to the executor, but spends no credit
+//! and stays an unstarted claim. A node whose slots are busy therefore fills no chunks. A due chunk
+//! gets the next credit for which its tenant and its queue have a slot, unless a higher priority is
+//! queued.
 //!
 //! The node is not notified when a claimed job is cancelled, expires or is paused. The store refuses its
 //! start, and the chunk runs without it.
@@ -34,7 +35,7 @@ impl Dispatcher {
 
     /// Adds a job that was taken from the deque to its chunk.
     pub(super) fn gather(&mut self, now: Instant, entry: Entry) {
-        // The time that a chunk takes to fill is no sign of overload.
+        // Record the wait now, because the time spent filling a chunk does not indicate overload.
         self.observe_wait(now, &entry);
         self.deque.join_chunk(now, &entry.job.spec);
         let limited = self.deque.limited(&entry.job.spec);
@@ -53,7 +54,8 @@ impl Dispatcher {
     /// Spends a credit on a chunk, if one is next. Returns whether it did.
     pub(super) fn run_chunk(&mut self, now: Instant) -> bool {
         let Some((number, first)) = self.next_chunk(now) else { return false };
-        // Queued jobs that fit into this call need no slot of their own, so they do not wait for their turn.
+        // Queued jobs that fit into this chunk need no slot of their own, so they skip the
+        // rotation.
         let similar = self.gathering.is_open(number).then(|| self.deque.similar(&first));
         for job in similar.unwrap_or_default() {
             let fits =

@@ -1,14 +1,14 @@
-//! Sizes and sends the node's claims, and takes in their answers.
+//! Sizes and sends the node's claims, and processes the replies.
 //!
 //! One claim is in flight at a time. It has one of three causes:
 //!
 //! - **The deque is low.** After a short claim the store is nearly empty, so the next one takes only
 //!   this node's share. After a full claim, the next one is sized by the node's throughput.
 //! - **A job of a higher priority waits in the store.** One queued job gives way to it if necessary.
-//! - **A scarce place of a mesh-wide limit was freed.** The claim travels with the completion, however
-//!   full the deque is, so that one commit ends a job and starts the next.
+//! - **A scarce permit of a mesh-wide limit was freed.** The claim is sent with the completion,
+//!   however full the deque is, so that one commit ends a job and starts the next.
 //!
-//! If the deque is low and the store is empty, the permits go to the thief.
+//! If the deque is low and the store is empty, the free space goes to the thief.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(super) fn share(capacity: usize, peers: usize) -> usize {
 }
 
 impl Dispatcher {
-    /// Claims the successors of the jobs that have freed scarce places. This precedes the use of new
-    /// credits for queued jobs, because the successors are to have them.
+    /// Claims the successors of the jobs that have freed scarce permits. This runs before queued
+    /// jobs are dispatched, so that the successors get the new credits.
     pub(super) fn claim_successors(&mut self, now: Instant) {
         let Some((freed, priority)) = self.places.take_freed() else { return };
         // The jobs that have left may be the reason why their tenant was excluded.
@@ -67,7 +67,8 @@ impl Dispatcher {
         }
     }
 
-    /// Claims the job that the node has had no slot for, before a lower priority takes the free slot.
+    /// Sends a claim that was deferred for lack of a slot, before a lower-priority job takes the
+    /// free slot.
     pub(super) fn claim_deferred(&mut self, now: Instant) {
         let priority = self.places.take_deferred();
         if self.outranks(priority) {
@@ -77,8 +78,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notifies the other groups of a freed place that this node does not use. The jobs that wait for
-    /// it may be in lanes that only they serve.
+    /// Notifies the other groups of a freed permit that this node does not use. The jobs that wait
+    /// for it may be in lanes that only those groups serve.
     fn offer_place(&mut self, now: Instant, nudge: Nudge) {
         self.nudge_groups(now, nudge, |_, is_own_group| !is_own_group);
     }
@@ -144,12 +145,13 @@ impl Dispatcher {
         self.deque.lowest().is_some_and(|lowest| Some(lowest) < priority)
     }
 
-    /// Acquires the permits for a claim that may start `starts` jobs.
+    /// Acquires deque space for a claim that may start `starts` jobs.
     fn acquire_to_claim(&mut self, now: Instant, news: News, starts: usize) -> usize {
         if self.is_low() || news.is_probe {
-            // During a window, no peer is polling.
+            // No peer polls during this node's fast-polling window.
             let peers = if self.poller.is_in_window() { 0 } else { self.roles.mesh_peers() };
-            // No other node would start much sooner the jobs that run here at once, or very soon.
+            // Also take the jobs that can start here almost at once, since no other node would be
+            // much faster.
             let size = share(self.config.capacity, peers).max(starts).max(self.pace.capacity / 4);
             let size = if self.poller.was_full() { size.max(self.pace.claim) } else { size };
             let permits = self.acquire(now, size);
@@ -168,8 +170,8 @@ impl Dispatcher {
         usize::from(has_permit)
     }
 
-    /// Acquires up to `max` permits, and leaves some free for the jobs that are enqueued here. If none
-    /// is free, jobs that a per-node limit holds up make room.
+    /// Acquires up to `max` units of space, and leaves some free for jobs that are enqueued here.
+    /// If none is free, evicts jobs that are blocked by a per-node limit.
     pub(super) fn acquire(&mut self, now: Instant, max: usize) -> usize {
         let room = self.jobs_ahead().map(|ahead| ahead + self.budget.credits());
         let max = room.map_or(max, |room| max.min(room.saturating_sub(self.deque.may_begin())));
@@ -189,8 +191,8 @@ impl Dispatcher {
         permits.min(max)
     }
 
-    /// Sends a claim for `max` permits that were acquired. `freed` is the priority of the jobs whose
-    /// successors it is for.
+    /// Sends a claim for `max` jobs, whose space is already acquired. If the claim is for
+    /// successors, `freed` is the priority of the finished jobs.
     fn send_claim(
         &mut self,
         now: Instant,
@@ -241,7 +243,8 @@ impl Dispatcher {
         self.effects.push_back(Effect::Claim { request, after });
     }
 
-    /// Lets the executor record the completions for which there is no claim to travel with.
+    /// Returns the pending completions for the executor to record, because no claim will carry
+    /// them.
     pub(super) fn return_handover(&mut self) {
         if let Some((completions, _)) = self.handover.take() {
             self.to_executor.push(executor::Input::Record(completions.serials));
@@ -253,7 +256,7 @@ impl Dispatcher {
         self.capacity.release(claim.max);
         claim.starts.into_iter().for_each(|starts| self.budget.settle(starts));
         if claim.generation != self.owner.generation {
-            // Neither its jobs nor its failure concern the current lease.
+            // The claim belongs to an earlier lease, so release its jobs and ignore any failure.
             let claims: Vec<_> =
                 answer.iter().flat_map(|it| &it.jobs).map(ClaimedJob::claim).collect();
             let owner = Owner { generation: claim.generation, ..self.owner.clone() };
@@ -276,7 +279,8 @@ impl Dispatcher {
         };
         let is_empty = self.poller.claimed(now, claim.news, (&jobs, fill), &self.roles);
         if fill != Fill::Short && !self.unlinked.is_empty() {
-            // The reported job may still be in the store, and the peers have not heard of it.
+            // The reported job may still be in the store, and the peers have not been notified of
+            // it.
             self.poller.keep_report(claim.news);
         }
         let excluded = (claim.has_exclusions, leaves_jobs);
@@ -305,7 +309,8 @@ impl Dispatcher {
         }
     }
 
-    /// Notifies the nodes to whose lanes a claim has left places, and checks soon that they use them.
+    /// Nudges the nodes that serve the rivals to which a claim left permits, and schedules a check
+    /// that the permits get used.
     fn yield_to(&mut self, now: Instant, rivals: BTreeMap<HandlerQueue, Rival>) {
         let router = self.router.clone();
         for (lane, Rival { priority, seq }) in rivals {

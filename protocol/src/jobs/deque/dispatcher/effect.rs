@@ -29,16 +29,16 @@ use crate::wire::stream::Offer;
 pub struct Plan {
     /// The job.
     pub spec: Arc<JobSpec>,
-    /// The node that should run it.
+    /// The node that should run the job.
     pub affinity: NodeId,
-    /// Insert it already claimed by this node. A permit is reserved for it.
+    /// Whether the job is inserted as claimed by this node. If so, deque space is reserved for it.
     pub claim: bool,
-    /// What is reserved for it, if it is also inserted as started.
+    /// The credit reservation, if the job is also inserted as started.
     pub(super) starts: Option<Reservation>,
-    /// The generation that inserts it, for the caller to fill in when it asks the store.
+    /// The inserting generation. The caller sets it when it sends the insert.
     pub generation: Generation,
     pub(super) accepted_at: Instant,
-    /// How long it is until the job is due.
+    /// The time until the job is due.
     pub(super) due_in: Duration,
     pub(super) epoch: u64,
 }
@@ -50,36 +50,36 @@ impl Plan {
     }
 }
 
-/// Where jobs that are pushed came from.
+/// The origin of jobs that are pushed into the deque.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Taken from a peer, for permits that were acquired.
+    /// Stolen from a peer, using acquired space.
     Stolen,
-    /// Claims that the store says are this node's and that it had no memory of: no permit was
-    /// acquired for them.
+    /// Recovered by an audit, because the node had claimed them but was not tracking them. No space
+    /// was acquired.
     Readopted,
 }
 
-/// What a thief is offered.
+/// An offer of jobs to a thief.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferPlan {
-    /// Names the offer in its settlement; 0 when it is empty.
+    /// Identifies the offer in its settlement. 0 for an empty offer.
     pub offer: u64,
-    /// What is offered; none makes the thief a lifeline.
+    /// The offered jobs. If there are none, the thief becomes a lifeline.
     pub jobs: Vec<ClaimedJob>,
-    /// How long it stands.
+    /// How long the offer stays open.
     pub expires_after: Duration,
 }
 
 impl OfferPlan {
-    /// The answer to the request numbered `seq`. Always fits a frame: what is too large to travel is
-    /// named, and the thief reads it from the store.
+    /// Builds the reply to request `seq`. It always fits into a frame, because large jobs are sent
+    /// by reference for the thief to read from the store.
     pub fn into_frame(self, seq: u32, load: Option<LoadReport>) -> Offer {
         offer_frame(seq, self.offer, self.jobs, self.expires_after, load)
     }
 }
 
-/// What a dispatcher is told.
+/// An input to the dispatcher.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The hash ring has changed.
@@ -98,66 +98,67 @@ pub enum Input {
     Looked(Option<Upcoming>),
     /// The answer to [`Effect::Route`], which is empty if the request failed.
     Routed(Routed),
-    /// The executor's reports of one turn.
+    /// A batch of the executor's reports.
     Reports(Vec<Report>),
-    /// The answer to [`Effect::ReadHandlers`]: the set, `None` when the store gave none.
+    /// The answer to [`Effect::ReadHandlers`], with `None` if the request failed or the digest is
+    /// unknown.
     Handlers(HandlersDigest, Option<HandlerSet>),
-    /// The answer to [`Effect::ReadUnserved`], `None` when the store gave none.
+    /// The answer to [`Effect::ReadUnserved`], or `None` if the request failed.
     Unserved(Option<Vec<UnservedHandler>>),
-    /// A peer is dead or has left: it waits for no hint.
+    /// A peer has died or left, and needs no more hints.
     PeerEnded(NodeId),
-    /// The store answered the insert of plans that [`Dispatcher::enqueue`](super::Dispatcher::enqueue) made; each plan comes back
-    /// once.
+    /// The result of an insert. Each plan from [`Dispatcher::enqueue`](super::Dispatcher::enqueue)
+    /// is reported exactly once.
     Inserted {
         /// The plans of one insert.
         plans: Vec<Plan>,
-        /// The outcome of each, in their order; `None` when the insert failed as a whole, or its
-        /// answer was lost.
+        /// The outcome of each plan, in order, or `None` if the insert failed or its reply was
+        /// lost.
         outcomes: Option<Vec<Inserted>>,
     },
-    /// Jobs that this node holds now.
+    /// This node has obtained jobs by a steal or an audit.
     PushSorted {
         /// The jobs, claimed by this node.
         jobs: Vec<ClaimedJob>,
-        /// How they came here.
+        /// How this node obtained the jobs.
         source: Source,
     },
-    /// This number of acquired permits comes back unused.
+    /// Releases this many unused units of acquired space.
     Release(usize),
     /// The number of queued jobs at or below which to look for more, so that the deque does not run
     /// dry during a round trip. Never over half of the capacity, nor below the steal threshold.
     LowWater(usize),
     /// A member has sent a datagram about failure rates.
     Survey(NodeId, Survey),
-    /// A thief says which jobs of an offer it got: those are forgotten, the others come back.
+    /// A thief reports which jobs of an offer it took. The other jobs return to the deque.
     ///
-    /// Ignored when the offer is settled already, was made to another thief, or is being retaken:
-    /// the store's answer to the retake says the same, with the tokens that hold then.
+    /// Ignored if the offer is already settled, was made to another thief, or is being retaken. In
+    /// the last case, the reply to the retake has the same information, with the current tokens.
     Settle {
         /// The thief, in the generation that the offer was made to.
         thief: Owner,
         /// The offer's number.
         offer: u64,
-        /// The jobs that are the thief's now.
+        /// The jobs that the thief now owns.
         taken: Vec<JobId>,
     },
     /// The answer to [`Effect::Retake`].
     Retaken {
         /// The offer's number.
         offer: u64,
-        /// The claims that this node holds again, with their new tokens; the rest is forgotten, for
-        /// the thief has it. `None` when the store did not do it: it is tried again.
+        /// The claims that this node holds again, with their new tokens. The thief has the other
+        /// jobs. `None` if the request failed, in which case it is retried.
         held: Option<Vec<Claim>>,
     },
-    /// The lease is lost: every claim is forgotten, for others have them. Permits that are reserved
-    /// or acquired come back as usual.
+    /// The lease is lost, so all claims are discarded. Reserved and acquired space is still
+    /// released as usual.
     LeaseLost,
 }
 
-/// What a dispatcher asks for.
+/// An action that the dispatcher requests from its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Give these inputs to the executor. This is the last effect of a turn.
+    /// Give these inputs to the executor. This effect comes after all other pending effects.
     Executor(Vec<executor::Input>),
     /// Claim due jobs; [`Input::Claimed`] is the answer.
     Claim {
@@ -166,12 +167,12 @@ pub enum Effect {
         /// Completions to record first, in the same commit. Their answer goes to the executor.
         after: Option<Completions>,
     },
-    /// See what waits in the store; [`Input::Looked`] is the answer.
+    /// Check which jobs wait in the store; [`Input::Looked`] is the answer.
     Look(NextDue),
     /// Change the affinity of queued jobs; [`Input::Routed`] is the answer.
     Route(Route),
-    /// Let the thief look for work, because the store has none. The permits come back as
-    /// [`Input::PushSorted`], [`Input::Release`], or some of both.
+    /// Let the thief look for work, because the store has none. The space is returned through
+    /// [`Input::PushSorted`], [`Input::Release`], or both.
     FindWork {
         /// The number of jobs that may arrive, at least 1.
         permits: usize,
@@ -194,12 +195,12 @@ pub enum Effect {
     /// Ask the store for handlers with waiting jobs that are in none of these sets;
     /// [`Input::Unserved`] is the answer.
     ReadUnserved {
-        /// The sets of the present members, this node included.
+        /// The handler sets of the present members, including this node.
         by: Vec<HandlersDigest>,
         /// The handlers that have been reported, whose jobs need not be counted again.
         known: Vec<HandlerName>,
     },
-    /// Jobs of a handler wait that no present member runs, or no longer do so: to be told to people.
+    /// Report to operators that a handler has become unserved, or is served again.
     Service(ServiceChange),
     /// Return these claims to the store.
     Release(Release),

@@ -1,4 +1,5 @@
-//! Leaves the messages of durable actors to their host, and passes on the news that it needs.
+//! Leaves the messages of durable actors to their host, and forwards the events that the host
+//! needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,9 +42,10 @@ impl Dispatcher {
         }
     }
 
-    /// Passes on what an input says about the store. Returns `true` if that concerns only the host.
+    /// Forwards to the host any changes in the store that `input` reports. Returns `true` if the
+    /// input concerns only the host.
     pub(super) fn share_news(&mut self, input: &Input) -> bool {
-        // A job may have had the serial key or the place under a limit that a message waits for.
+        // A finished job may have held the serial key or the permit that a message waits for.
         let frees = |it: &Report| {
             matches!(it, Report::PlaceFreed | Report::Handover { .. } | Report::Requeued(_))
         };
@@ -63,7 +65,8 @@ impl Dispatcher {
         false
     }
 
-    /// Returns `true` if the job that was stored is a due message, which the host announces to its actor.
+    /// Notifies the host if the inserted job is a due message to an actor. Returns whether it was
+    /// one.
     pub(super) fn share_message(&mut self, Plan { spec, affinity, due_in, .. }: &Plan) -> bool {
         let is_message = self.hosted.is_some()
             && spec.is_message()

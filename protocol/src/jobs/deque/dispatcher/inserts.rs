@@ -1,4 +1,4 @@
-//! Accepts new jobs, plans their inserts and takes in the results.
+//! Accepts new jobs, plans their inserts and processes the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ impl Dispatcher {
     /// [`Input::Inserted`](super::Input::Inserted), whatever the outcome of the insert.
     ///
     /// A job is inserted as claimed if it is placed on this node, is due at `now_unix_ms`, has no
-    /// obstacle, gets a permit, and would not overtake a job of its tenant in the store.
+    /// obstacle, gets space in the deque, and would not overtake a job of its tenant in the store.
     ///
     /// # Errors
     ///
-    /// Returns why the jobs are refused. Nothing has changed then.
+    /// Returns the reason if the jobs are refused, and leaves the state unchanged.
     pub fn enqueue(
         &mut self,
         now: Instant,
@@ -41,7 +41,7 @@ impl Dispatcher {
     ///
     /// # Errors
     ///
-    /// The same as for `enqueue`, but never [`Refusal::Closed`].
+    /// Fails like `enqueue`, but never with [`Refusal::Closed`].
     pub fn enqueue_of_handler(
         &mut self,
         now: Instant,
@@ -99,7 +99,7 @@ impl Dispatcher {
         let overload = |tenant: &Tenant| {
             let waits = || self.deque.is_awaited_by(tenant);
             let may_wait = || self.spilled.is_before(tenant, i16::MIN);
-            // The jobs that a closed node accepts do not wait there.
+            // A closed node sheds no load, because the jobs that it accepts run elsewhere.
             (!self.closed).then(|| self.overload.refuses(now, tenant, waits, may_wait))?
         };
         self.placement.admit(jobs, overload)
@@ -142,8 +142,8 @@ impl Dispatcher {
         Plan { spec, affinity, claim, starts, generation, accepted_at: now, due_in, epoch }
     }
 
-    /// Reserves a permit for a job. A job of a lower priority, or of a tenant that has more than its
-    /// share, may have to give way.
+    /// Reserves deque space for a job. This may evict a job of a lower priority, or of a tenant
+    /// that has more than its share.
     fn reserve_permit(&mut self, now: Instant, spec: &JobSpec) -> bool {
         self.capacity.reserve(self.taken())
             || (self.give_way(now, |deque| deque.pop_for(&spec.tenant, spec.priority))
@@ -204,7 +204,8 @@ impl Dispatcher {
             if self.roles.is_member(&node) {
                 self.nudge(now, node, nudge);
             } else {
-                // It has left since the job was placed. Whoever claims next finds the job a new owner.
+                // The chosen node has left since the job was placed. The next node to claim will
+                // reroute the job.
                 self.nudge(now, self.owner.node.clone(), nudge);
                 self.nudge_groups(now, nudge, |_, is_own| !is_own);
             }

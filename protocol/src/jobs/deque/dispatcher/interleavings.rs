@@ -32,26 +32,30 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 enum Op {
     Plan(Vec<i16>),
-    /// Of the oldest insert in flight; which outcome each job has.
+    /// Completes the oldest insert in flight, with one outcome per job.
     Inserted(Vec<u8>),
-    /// Of the permits that are acquired, how many come back with jobs, and how many unused.
+    /// Completes a steal, with the units of acquired space that are filled and that are released
+    /// unused.
     Found(usize, usize),
     Readopt(usize),
     Acquire,
     /// The answer to the claim: its number of jobs and their kind, or a failure.
     Claimed(Option<(usize, u8)>),
-    /// New credits, which of the executor's jobs leave, and whether with a handover.
+    /// Grants credits. Also has a bit mask of the jobs that leave the executor, and whether
+    /// completions are handed over.
     Credit(usize, u8, bool),
-    /// Which report, and which tenant it is about.
+    /// Sends an executor report, chosen by its kind and its tenant.
     Report(u8, u8),
     Nudged(i16, u64),
-    /// Which of the inputs that move no job, and a number to vary it.
+    /// Sends an input that moves no job, chosen by its kind and a parameter.
     Other(u8, u8),
     Surrender(u8, usize),
-    /// Which of the offers ever made, whether by its thief, which jobs were taken.
+    /// Settles an offer. Has the offer's index, whether the right thief settles it, and a bit mask
+    /// of the jobs taken.
     Settle(usize, bool, u8),
     Wait(u64),
-    /// Of the oldest retake in flight: which jobs are held again; none if it failed.
+    /// Completes the oldest retake in flight, with a bit mask of the recovered jobs, or `None` for
+    /// a failure.
     Retaken(Option<u8>),
     LowWater(usize),
     Clear,
@@ -97,7 +101,7 @@ struct Model {
     inserts: Vec<Vec<Plan>>,
     offers: Vec<(Owner, u64)>,
     retakes: Vec<(u64, Vec<Claim>)>,
-    /// The permits of the thief.
+    /// The space that the thief holds.
     acquired: usize,
     claim: Option<ClaimDue>,
     executor: Vec<Assignment>,
@@ -219,7 +223,8 @@ impl Model {
         self.count(|place| matches!(place, Place::Transit(_)))
     }
 
-    /// The offer ends: the jobs in `back` are queued again, the others gone.
+    /// Ends an offer. The jobs for which `back` returns a token are requeued, and the others are
+    /// dropped.
     fn end_offer(&mut self, offer: u64, back: impl Fn(&JobId) -> Option<FencingToken>) {
         for (job, (place, token)) in &mut self.place {
             if *place == Place::Transit(offer) {
@@ -462,7 +467,7 @@ impl Model {
                         *place = Place::Forgotten;
                     }
                 }
-                // What was planned under the lost lease is answered, and not run.
+                // Inserts planned under the lost lease still complete, but their jobs must not run.
                 assert_eq!(self.it.queued() + self.it.in_transit(), held);
                 self.handle(Input::LeaseLost);
                 self.handle(Input::Generation(self.it.owner.generation.next()));
@@ -484,7 +489,7 @@ impl Model {
         self.place.iter().filter(|(_, (place, _))| of(*place)).map(|(id, _)| *id).collect()
     }
 
-    /// The permits that are not free.
+    /// Returns the space that is not free.
     fn taken(&self) -> usize {
         let claimed = self.claim.as_ref().map_or(0, |claim| claim.max);
         self.queued() + self.in_transit() + self.it.reserved() + self.acquired + claimed
@@ -569,7 +574,7 @@ impl Model {
         (0..3).for_each(|n| self.check_reasons(&JobSpec { tenant: tenant(n), ..spec(0) }));
     }
 
-    /// The list that claims use and the node publishes agrees with the answer for a single job.
+    /// Checks that `exclusions` agrees with `obstacle` for this job.
     fn check_reasons(&self, job: &JobSpec) {
         let applies = |(jobs, _): &Exclusion| jobs.includes(&job.tenant, &job.handler, None);
         let listed: Vec<_> =

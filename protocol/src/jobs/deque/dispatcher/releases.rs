@@ -22,7 +22,7 @@ enum Reason {
     Obstacle(Obstacle),
     /// Other jobs need their room in the deque.
     NoRoom,
-    /// They have waited too long for a slot, and hold places of mesh-wide limits or cannot be stolen.
+    /// The jobs have waited too long for a slot, and either hold permits or cannot be stolen.
     NoSlot,
 }
 
@@ -32,7 +32,8 @@ impl Dispatcher {
         if self.closed {
             return Some(Obstacle::Draining);
         }
-        // A victim may know this node's queues from before a restart, and an audit may bring a message.
+        // A victim may have offered the job based on this node's queues before a restart. An audit
+        // may also recover an actor's message.
         if !self.placement.runners().here().serves(job.terms.queue.as_ref())
             || self.is_hosted(&job.handler)
         {
@@ -49,8 +50,8 @@ impl Dispatcher {
         list
     }
 
-    /// Returns the arriving jobs that can stay, and releases the others. Their claim or offer may be
-    /// older than their obstacle.
+    /// Returns the arriving jobs that can stay, and releases the others. An obstacle may have
+    /// appeared since they were claimed or offered.
     pub(super) fn admit(&mut self, now: Instant, mut entries: Vec<Entry>) -> Vec<Entry> {
         if self.exclusions.quarantine.is_holding() {
             // The job with the most attempts left is the best probe.
@@ -84,7 +85,7 @@ impl Dispatcher {
         lasting.or_else(|| (!quarantine.admit(now, job)).then_some(Obstacle::Quarantine))
     }
 
-    /// Releases the queued and gathered jobs to which a new condition applies.
+    /// Releases the jobs in the deque and the chunk buffer that are now excluded.
     pub(super) fn release_excluded(&mut self, now: Instant) {
         let (exclusions, peers) = (&self.exclusions, self.router.peers());
         let obstacle = |job: &ClaimedJob| exclusions.obstacle(&job.spec, job.is_suspect, peers);
@@ -114,7 +115,7 @@ impl Dispatcher {
         }
     }
 
-    /// Releases the job that `pop` chooses, if that frees a permit. Returns whether it did.
+    /// Releases the job that `pop` chooses, if that frees space. Returns whether it did.
     pub(super) fn give_way(
         &mut self,
         now: Instant,
@@ -124,13 +125,14 @@ impl Dispatcher {
         entry.map(|entry| self.release(now, vec![(entry, Reason::NoRoom)])).is_some()
     }
 
-    /// Releases half of the jobs that a per-node limit holds up, but at least `least` or none.
+    /// Releases half of the jobs that a per-node limit blocks, and at least `least`. Releases none
+    /// if fewer are blocked.
     pub(super) fn evict_held_up(&mut self, now: Instant, least: usize) {
         let entries = self.deque.pop_held_up(least);
         self.release(now, all(entries, Reason::NoRoom));
     }
 
-    /// Releases the jobs that have held places of mesh-wide limits for too long.
+    /// Releases the unstarted jobs that have held permits for too long.
     pub(super) fn release_overdue(&mut self, now: Instant) {
         let gathered = self.gathering.place_deadlines(now);
         let is_overdue = |entry: &Entry| {
@@ -159,7 +161,7 @@ impl Dispatcher {
         if self.release_hidden_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        // The younger ones go too, or they would overtake the oldest.
+        // Release the newer jobs too, or they would overtake the oldest.
         let jobs: BTreeMap<_, _> = held_up().map(|(it, why)| (it.job.spec.id, why)).collect();
         let entries = self.deque.take_where(|entry| jobs.contains_key(&entry.job.spec.id));
         let priority = entries.iter().map(|it| it.job.spec.priority).fold(i16::MIN, i16::max);
@@ -220,7 +222,8 @@ impl Dispatcher {
         self.obstacle(job, false) != Some(Obstacle::BlockedThread) && !self.deque.await_opening(job)
     }
 
-    /// Notes that this node has no slot for a place that it held, and notifies a member of each group.
+    /// Records that this node released a permit for lack of a slot, and notifies a member of each
+    /// group.
     pub(super) fn give_up_place(&mut self, now: Instant, priority: i16) {
         self.places.stall(priority);
         self.announce_release(now, priority);
@@ -232,7 +235,7 @@ impl Dispatcher {
     }
 }
 
-/// Takes the jobs for which `is_so` holds out of their chunks and out of the deque.
+/// Removes the matching jobs from the chunk buffer and the deque.
 fn take_where(
     now: Instant,
     deque: &mut Deque,

@@ -1,4 +1,4 @@
-//! Takes in the jobs that the node holds, and decides when each goes to the executor.
+//! Receives claimed jobs, and decides when each goes to the executor.
 
 use super::Dispatcher;
 use crate::job::{ClaimedJob, JobSpec, Permit};
@@ -9,7 +9,7 @@ use crate::limits::WORK_AHEAD;
 use crate::time::Instant;
 
 impl Dispatcher {
-    /// Takes in jobs that a claim, a steal or an audit has brought.
+    /// Receives jobs from a claim, a steal or an audit.
     pub(super) fn receive(&mut self, now: Instant, jobs: Vec<ClaimedJob>, stolen: bool) {
         if !jobs.is_empty() {
             self.exclusions.isolation.expects_suspects = jobs.iter().any(|job| job.is_suspect);
@@ -23,7 +23,7 @@ impl Dispatcher {
             let entry =
                 Entry { owned: self.placement.owns(&job.spec), job, queued_at: now, stolen };
             if entry.job.started_in.is_some() {
-                // An executor that cannot run it undoes its start.
+                // If the executor cannot run the job, it undoes the start.
                 let is_urgent = self.is_urgent(&entry.job);
                 self.bypass(now, entry, is_urgent);
             } else {
@@ -79,7 +79,7 @@ impl Dispatcher {
         }
     }
 
-    /// Hands a job to the executor that has not been in the deque.
+    /// Hands a job directly to the executor, bypassing the deque.
     pub(super) fn bypass(&mut self, now: Instant, entry: Entry, is_urgent: bool) {
         self.deque.bypass(now, &entry.job);
         self.run(now, entry, is_urgent);
@@ -92,7 +92,7 @@ impl Dispatcher {
         self.to_executor.push(executor::Input::Run(assignment));
     }
 
-    /// Records for load shedding how long a job has waited for its turn.
+    /// Records a job's queueing delay for load shedding.
     pub(super) fn observe_wait(&mut self, now: Instant, entry: &Entry) {
         // How long a stolen job had waited elsewhere is not known.
         if !entry.stolen {
@@ -152,7 +152,7 @@ impl Dispatcher {
         if is_outranked { 0 } else { (self.pace.slots / 2).saturating_sub(self.budget.urgent()) }
     }
 
-    /// A job is urgent if others wait for its place under a limit, or if it is a quiet tenant's.
+    /// Returns `true` if the job is urgent: other jobs wait for its permit, or its tenant is quiet.
     fn is_urgent(&self, job: &ClaimedJob) -> bool {
         match job.permit {
             Permit::Scarce => self.urgent_room(job.spec.priority) > 0,
@@ -160,7 +160,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns `true` if a new job would wait behind a batch in which its tenant has no part.
+    /// Returns `true` if a new job would wait behind a batch of other tenants' jobs.
     pub(super) fn is_quiet(&self, job: &JobSpec) -> bool {
         self.pace.is_batching
             && self.deque.shares().is_idle(&job.tenant)

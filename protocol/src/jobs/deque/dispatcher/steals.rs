@@ -1,4 +1,4 @@
-//! Offers queued jobs to thieves, and gives this node's thief its permits.
+//! Offers queued jobs to thieves, and reserves deque space for this node's own steals.
 
 use super::{Dispatcher, Effect, OfferPlan};
 use crate::id::{NodeId, Owner};
@@ -11,8 +11,8 @@ use crate::time::Instant;
 use crate::wire::datagram::Body;
 
 impl Dispatcher {
-    /// Acquires permits for a steal. Returns 0 unless the deque is low and has room, and while this
-    /// node leaves jobs to its peers.
+    /// Acquires space for a steal. Returns 0 if the deque is not low, has no room, or this node is
+    /// leaving jobs to its peers.
     pub fn acquire_to_steal(&mut self, now: Instant) -> usize {
         let may_steal = self.is_low() && !self.exclusions.leaves_jobs();
         let permits = if may_steal { self.acquire(now, usize::MAX) } else { 0 };
@@ -20,13 +20,13 @@ impl Dispatcher {
         permits
     }
 
-    /// Offers jobs to a thief: half of those that can be stolen and that it runs, up to `max` and the largest batch,
-    /// and no more than makes the two equally busy by their loads, `mine` and `theirs`. Half alone
-    /// would have two nodes with little work take the same jobs from each other.
+    /// Offers a thief half of the stealable jobs that it can run, up to `max` and
+    /// `max_steal_batch`. The offer is also capped at the number that evens out the loads `mine`
+    /// and `theirs`. Otherwise two lightly loaded nodes would steal the same jobs back and forth.
     ///
-    /// The half is rounded up. Jobs are only queued while no executor has a credit, so the last one
-    /// waits too, and a thief who found the trip worth its cost may have it. An empty offer makes the
-    /// thief a lifeline; to refuse a thief, ask with a `max` of 0.
+    /// The half is rounded up, because even a single queued job is waiting for a credit, and the
+    /// thief has judged the steal worthwhile. An empty offer makes the thief a lifeline. To refuse
+    /// a thief, pass a `max` of 0.
     pub fn surrender(
         &mut self,
         now: Instant,
@@ -77,7 +77,8 @@ impl Dispatcher {
         OfferPlan { offer, jobs, expires_after }
     }
 
-    /// An offer has ended; `None` when it had before.
+    /// Requeues the jobs that return from an offer. `ended` is `None` if the offer had already
+    /// ended.
     pub(super) fn end_offer(&mut self, now: Instant, ended: Option<Settled>) {
         if let Some(Settled { returned, gone }) = ended {
             self.counters.jobs_stolen_out += gone as u64;
@@ -85,7 +86,7 @@ impl Dispatcher {
         }
     }
 
-    /// Tells lifelines of what they could get.
+    /// Sends lifelines a hint with the number of jobs that each could steal.
     pub(super) fn hint(&mut self, now: Instant) {
         if self.exclusions.isolation.is_active {
             return;
@@ -104,14 +105,14 @@ impl Dispatcher {
         }
     }
 
-    /// Whether the deque has jobs that thieves have to wait for.
+    /// Returns `true` if the deque has jobs with a key, which thieves may take only after a delay.
     pub(super) fn keeps_keyed(&self) -> bool {
         self.deque.keyed() > 0
             && !self.config.affinity_wait.is_zero()
             && !self.router.peers().is_empty()
     }
 
-    /// Tells the next nodes on the ring, and lifelines, of the jobs with a key that they may have by now.
+    /// Notifies ring successors and lifelines of the jobs with a key that they may now steal.
     pub(super) fn hint_keyed(&mut self, now: Instant) {
         self.overdue_keyed = 0;
         if !self.keeps_keyed() || self.exclusions.isolation.is_active {

@@ -25,7 +25,8 @@ use crate::wire::datagram::Body;
 
 const NONE: [&str; 0] = [];
 
-/// With both ends in use, a test can tell from which one a job was taken.
+/// Returns a config that pops the newest job first, so that tests can distinguish the deque's two
+/// ends.
 fn newest_first(capacity: usize) -> DequeConfig {
     DequeConfig { capacity, front_age_max: Duration::from_secs(1), ..DequeConfig::default() }
 }
@@ -59,7 +60,7 @@ fn dispatcher(capacity: usize) -> Dispatcher {
     it
 }
 
-/// Answers every claim, look and steal as an empty mesh would.
+/// Answers every claim, poll and steal as an empty mesh would.
 fn find_nothing(it: &mut Dispatcher, now: Instant) {
     while let Some(effect) = it.poll_effect() {
         match effect {
@@ -77,7 +78,7 @@ fn answer(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = Clai
     it.handle(now, Input::Claimed(Some(claimed)));
 }
 
-/// The other members, and the digests of their handlers.
+/// Sets the other members and the digests of their handlers.
 fn members<const N: usize>(it: &mut Dispatcher, ms: u64, others: [(&str, HandlersDigest); N]) {
     let others = others.map(|(name, handlers)| {
         (node(name), Colleague { handlers, is_suspect: false, is_linked: true })
@@ -158,7 +159,7 @@ fn set_pace(it: &mut Dispatcher, pace: Pace) {
     report(it, at_ms(0), Report::Credit { more: 0, left: vec![], pace });
 }
 
-/// Jobs that no permit was acquired for, so that nothing but their number shows.
+/// Pushes jobs as readopted, so that the acquired space is unaffected.
 fn push(it: &mut Dispatcher, now: Instant, jobs: impl IntoIterator<Item = u64>) {
     let jobs = jobs.into_iter().map(job).collect();
     it.handle(now, Input::PushSorted { jobs, source: Source::Readopted });
@@ -210,7 +211,7 @@ fn claim(n: u64, token: u64) -> Claim {
     Claim { job: id(n), token: FencingToken(token) }
 }
 
-/// A job with a key of `owner`'s.
+/// Returns a job whose key belongs to `owner`.
 fn keyed(n: u64, owner: &str) -> JobSpec {
     let ring = ring();
     let mut keys = (0..1_000).map(|n| n.to_string());
@@ -724,8 +725,8 @@ fn a_job_that_is_due_later_is_told_of_with_its_time() {
     assert_eq!(trace(&mut it), ["claim 1"]);
 }
 
-/// The deque of "a" with `capacity` places and credits for `slots` jobs, where the tenant "one" and the
-/// handler "digest" have these limits.
+/// Creates the dispatcher of "a" with `slots` credits, and with the given limits for the tenant
+/// "one" and the handler "digest".
 fn limited(capacity: usize, slots: usize, tenant: TenantOptions, handler: Limits) -> Dispatcher {
     let named = [("one".parse().unwrap(), tenant)].into();
     let tenants = Tenants { named, ..Tenants::default() };
@@ -828,7 +829,7 @@ fn jobs_of_a_tenant_that_wait_too_long_are_refused_until_its_queue_is_empty() {
         let due_for = Duration::from_millis(ms);
         ClaimedJob { due_for, ..claimed(of(n, "one"), 1) }
     };
-    // They had waited in the store, and wait here.
+    // The jobs have already waited in the store, and keep waiting in the deque.
     let jobs = vec![waited(1, 30), waited(2, 40), waited(3, 900)];
     it.handle(at_ms(0), Input::PushSorted { jobs, source: Source::Readopted });
     credit(&mut it, at_ms(21), 1);
@@ -856,7 +857,8 @@ fn what_a_tenant_left_to_the_store_refuses_its_jobs_for_no_longer_than_it_may_wa
     credit(&mut it, at_ms(100), 1);
     credit(&mut it, at_ms(200), 1);
     assert_eq!(runs(&effects(&mut it)).len(), 2);
-    // Others have so much in the store that no claim comes back short: nobody says that 3 has begun.
+    // With other tenants' backlogs in the store, no claim comes back short, so the node never
+    // learns that job 3 has started.
     let is_refused = |ms| it.enqueue(at_ms(ms), 0, [of(4, "one")].into_iter()).is_err();
     assert_eq!([499, 500].map(is_refused), [true, false], "the last one had waited for 200 ms");
 }

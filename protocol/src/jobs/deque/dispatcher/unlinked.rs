@@ -31,7 +31,7 @@ impl Dispatcher {
             let soon =
                 if self.places.is_stalled() { 0 } else { self.pace.jobs_within(UNLINKED_AHEAD) };
             let in_chunks = self.budget.credits().saturating_mul(chunk_size - 1);
-            // Half of the result is a low-water mark, which may lie anywhere in the deque.
+            // Cap at twice the capacity, because half of the result serves as the low-water mark.
             soon.saturating_add(in_chunks).min(2 * self.capacity.max())
         })
     }
@@ -59,7 +59,8 @@ impl Dispatcher {
         })
     }
 
-    /// Plans a claim of this node, in case `node` is unlinked and does not act on its nudge.
+    /// Schedules a fallback claim on this node, in case `node` is unlinked and does not act on its
+    /// nudge.
     pub(super) fn back_up(&mut self, now: Instant, node: &NodeId, nudge: Nudge) {
         if self.unlinked.binary_search(node).is_ok() {
             let nudge = Nudge { due_in: nudge.due_in.saturating_add(UNLINKED_HEAD_START), ..nudge };

@@ -1,4 +1,4 @@
-//! Tests the isolation of jobs that are suspected of having crashed a node.
+//! Tests the exclusive runs of crash suspects.
 
 use crate::job::ClaimedJob;
 use crate::jobs::deque::fixtures::{at_ms, spec};
@@ -13,7 +13,7 @@ fn suspect(n: u64) -> Input {
     run(ClaimedJob { is_suspect: true, ..job(n) })
 }
 
-/// The numbers of the jobs whose starts are asked for.
+/// Returns the serials of the jobs whose starts the executor requests.
 fn starts(executor: &mut Executor) -> Vec<u64> {
     let start = |effect| match effect {
         Effect::Start { serials, .. } => serials,
@@ -22,7 +22,7 @@ fn starts(executor: &mut Executor) -> Vec<u64> {
     effects(executor).into_iter().flat_map(start).map(|Serial(n)| n).collect()
 }
 
-/// Lets a job that was started run and end, with its end on record.
+/// Runs a started job until its result is recorded.
 fn pass(executor: &mut Executor, ms: u64, n: u64) {
     for input in [may_run(n), returned(n), finished(n, FinishOutcome::Recorded)] {
         executor.handle(at_ms(ms), input);
@@ -70,7 +70,7 @@ fn neither_a_long_suspect_nor_long_jobs_before_one_keep_others_for_long() {
     assert_eq!(starts(&mut executor), [1], "beside it");
 }
 
-/// An executor after a crash that cut off a job in each of its 64 slots.
+/// Creates an executor with 64 slots and a crash suspect for each.
 fn crashed() -> Executor {
     let mut executor = opened(64);
     (0..64).for_each(|n| executor.handle(at_ms(0), suspect(n)));
@@ -114,7 +114,7 @@ fn a_suspect_that_has_ended_keeps_nobody_from_beginning() {
     executor.handle(at_ms(0), suspect(0));
     pass(&mut executor, 1, 0);
     effects(&mut executor);
-    // These are started by their inserts, so nobody stands in line.
+    // These jobs were started by their inserts, so they skip the waiting queue.
     for n in 1..=2 {
         executor.handle(at_ms(2), run(ClaimedJob { started_in: Some(NOW), ..job(n) }));
     }

@@ -32,7 +32,7 @@ fn effects(holder: &mut LeaseHolder) -> Vec<Effect> {
     std::iter::from_fn(|| holder.poll_effect()).collect()
 }
 
-/// What the lease of this node asks for, without what is asked about others.
+/// Returns the pending effects, except for the listings of leases and claims.
 fn own(holder: &mut LeaseHolder) -> Vec<Effect> {
     let mut own = effects(holder);
     own.retain(|effect| !matches!(effect, Effect::ListLeases | Effect::ListClaims { .. }));
@@ -55,7 +55,7 @@ fn register(at_least: u64, over: u64) -> Effect {
     Effect::Register { at_least: Generation(at_least), over: Generation(over) }
 }
 
-/// What is to be dropped before another generation is registered.
+/// Returns the cleanup effects that precede a new registration.
 fn dropped() -> [Effect; 4] {
     [Effect::EndLease, Effect::ClearDeque, Effect::ForgetSteals, Effect::CancelHandlers]
 }
@@ -69,7 +69,7 @@ fn busy() -> StoreError {
     StoreError::Busy("full".into())
 }
 
-/// A holder that asks for generation 4 since 6,000 ms, for 3 was reaped.
+/// Creates a holder whose generation 3 was reaped, and which requested generation 4 at 6,000 ms.
 fn registering() -> LeaseHolder {
     let mut holder = holder();
     holder.handle(at_ms(5_500), renewed(3, 5_000, Err(StoreError::LeaseLost(me(3)))));

@@ -47,7 +47,7 @@ fn read_back(
     it.handle(at_ms(ms), Input::ReadBack { victim, offer, held });
 }
 
-/// The thief "a" that knows the members `names`, without a load of any.
+/// Creates the thief "a", which knows the members `names` but not their loads.
 fn thief(names: &[&str]) -> Thief {
     with_config(names, StealConfig::default(), 1)
 }
@@ -62,7 +62,7 @@ fn with_config(names: &[&str], config: StealConfig, seed: u64) -> Thief {
     it
 }
 
-/// Jobs of 10 ms in one slot: `stealable` of them drain in as many times 10 ms.
+/// Returns the load of a peer with one slot and `stealable` queued jobs of 10 ms each.
 fn load(name: &str, version: u64, stealable: u32) -> LoadReport {
     let (queued, running, slots, service_us) = (stealable, 1, 1, 10_000);
     let load = Load { version, stealable, queued, running, slots, service_us };
@@ -118,7 +118,7 @@ fn offered() -> Thief {
     it
 }
 
-/// The same, but before "b" answered it asked "c" for 3.
+/// Like `offered`, with a request to "c" for 3 jobs still in flight.
 fn offered_while_asking() -> Thief {
     let mut it = thief(&["b", "c"]);
     it.load(at_ms(0), &load("b", 1, 100));
@@ -450,7 +450,7 @@ fn suspects_other_generations_and_backlogs_not_worth_the_trip_are_not_asked() {
     let mut it = offered();
     transferred(&mut it, 50, owner("b"), 7, Ok(vec![]));
     effects(&mut it);
-    // b is 20 ms away: 2 jobs of 10 ms drain as fast, 3 do not.
+    // b is 20 ms away, so 2 jobs of 10 ms are not worth stealing, but 3 are.
     it.load(at_ms(1_000), &load("b", 2, 2));
     idle(&mut it, 1_000, 1);
     let first = it.counters().steals_initiated;
@@ -616,9 +616,8 @@ fn many_thieves_do_not_herd() {
 }
 
 proptest! {
-    /// Whatever arrives, in whatever order, no permit is made or lost, no job is pushed twice,
-    /// nobody is asked during a transfer, no one worth asking is forgotten, and what is in flight
-    /// ends.
+    /// For any input sequence: space is conserved, no job is pushed twice, no request is sent
+    /// during a transfer, no worthwhile victim is overlooked, and every steal terminates.
     #[test]
     fn permits_are_conserved(inputs in prop::collection::vec((0u8..10, 0u8..3, 0u8..8), 1..80)) {
         let mut it = thief(&["b", "c", "d"]);

@@ -43,7 +43,8 @@ fn feed(it: &mut Dispatcher, ms: u64, jobs: impl IntoIterator<Item = ClaimedJob>
     it.to_executor.drain(..).filter_map(describe).collect::<Vec<_>>().join(" ")
 }
 
-/// Reports that a job has left its chunk. The last one names the job that the slot was charged to.
+/// Reports that a job has left its chunk. For the chunk's last job, `charged_to` is the job that
+/// the slot was charged to.
 fn leave_chunk(it: &mut Dispatcher, n: u64, charged_to: Option<u64>) {
     let (ran, charged_to) = (Some(Duration::ZERO), charged_to.map(id));
     let left = vec![Left { job: job(n).into(), is_urgent: false, ran, charged_to }];

@@ -8,8 +8,8 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// The dispatcher of "worker-1", whose first claim is in flight. It polls every 1,041 ms, and has
-/// credits for all jobs but starts none by a claim.
+/// Creates the dispatcher of "worker-1", with its first claim in flight. It polls every 1,041 ms.
+/// It has ample credits, but its claims start no jobs.
 fn claiming(polling: PollConfig) -> Dispatcher {
     let (config, here) = ((DequeConfig::default(), polling), handlers(&["digest"]));
     let mut it =
@@ -20,14 +20,14 @@ fn claiming(polling: PollConfig) -> Dispatcher {
     it
 }
 
-/// One that has found the store empty at 0 ms, and whose look is in flight.
+/// Creates a dispatcher that found the store empty at 0 ms, and has a `NextDue` in flight.
 fn drained() -> Dispatcher {
     let mut it = claiming(PollConfig::default());
     assert_eq!(found(&mut it, 0, 0), ["look", "steal 56"]);
     it
 }
 
-/// The requests among the effects. The thief finds nothing.
+/// Describes the pending requests, and answers any steal with no jobs.
 fn requests(it: &mut Dispatcher, ms: u64) -> Vec<String> {
     let mut effects = effects(it);
     effects.retain(|it| {
@@ -79,7 +79,7 @@ fn know_peers(it: &mut Dispatcher, n: u64) {
     input(it, 0, Input::Members(others));
 }
 
-/// One whose deque holds 16 jobs, and that has no credit.
+/// Creates a dispatcher with 16 queued jobs and no credit.
 fn content() -> Dispatcher {
     let mut it = claiming(PollConfig::default());
     it.budget = Budget::default();
@@ -207,7 +207,7 @@ fn a_nudge_ends_what_the_store_has_said_of_later_jobs() {
     assert_eq!(found(&mut it, 103, 1)[0], "look");
     looked(&mut it, 104, Some(198), None);
     assert_eq!((next_ms(&it), wait(&mut it, 302)), (302, vec!["claim 16".into()]));
-    // An answer that is older than a nudge says nothing of it.
+    // A reply to a request from before the nudge does not cover the nudged job.
     found(&mut it, 303, 0);
     nudged(&mut it, 304, 0, 5_000);
     looked(&mut it, 305, None, None);

@@ -1,4 +1,4 @@
-//! Tests how a node holds, passes on and yields the places of mesh-wide limits.
+//! Tests how a node holds, passes on and yields the permits of mesh-wide limits.
 
 use super::*;
 use crate::job::Permit;

@@ -39,7 +39,7 @@ impl Node {
         node
     }
 
-    /// The members are those from `worker-{first}` on, and one with other handlers.
+    /// Sets the members to the workers from `worker-{first}` on, plus one node with other handlers.
     fn know(&mut self, first: usize, is_first_suspect: bool) {
         let handlers = handlers(&["digest"]).digest();
         let worker = |n| {
