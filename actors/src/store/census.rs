@@ -1,7 +1,7 @@
 //! Takes a census of a store, in the bounded requests that [`Count`] plans.
 //!
-//! The requests are sent one at a time, so job traffic gets its turn between any two of them. They
-//! only read, and do not share a snapshot: a job that changes its status meanwhile may be missed or
+//! The requests are sent one at a time, so job traffic can run between any two of them. They only
+//! read, and do not share a snapshot: a job that changes its status meanwhile may be missed or
 //! counted twice.
 
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub async fn take_census(
     Ok(findings)
 }
 
-/// Reads a few of the suspects closely, and adds those that are stuck.
+/// Reads the details of a few suspects, and adds the stuck ones to `findings`.
 async fn examine(
     store: &StoreHandle,
     findings: &mut Findings,
@@ -95,7 +95,7 @@ async fn examine(
     if !jobs.is_empty() {
         let fronts = stuck::fronts(unless_damaged(store.call(ReadWaits { jobs }).await)?);
         let mut fronts = unless_damaged(store.call(Describe::Jobs(fronts)).await)?;
-        // Each census has to choose the same job of a lane.
+        // Sorting makes every census report the same job for a lane.
         fronts.sort_unstable_by_key(|it| it.id);
         for front in fronts {
             stuck::add_blocking(findings, front);

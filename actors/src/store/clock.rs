@@ -33,12 +33,12 @@ impl StoreClock {
         Self { unix_ms: Arc::new(unix_ms), uptime_ms: Arc::new(uptime_ms) }
     }
 
-    /// The time of day.
+    /// Returns the wall-clock time.
     pub(super) fn unix_ms(&self) -> u64 {
         (self.unix_ms)().min(NUMBER_MAX)
     }
 
-    /// How long the machine has been up.
+    /// Returns the time since boot.
     pub(super) fn uptime_ms(&self) -> u64 {
         (self.uptime_ms)().min(NUMBER_MAX)
     }

@@ -4,32 +4,34 @@
 
 use std::time::Duration;
 
-/// Messages that may lie in the mailbox of a store before senders are made to wait.
+/// The capacity of a store's actix mailbox. Senders wait while it is full.
 pub const MAILBOX_MAX: usize = 4_096;
 
-/// How long a SQLite store waits for its turn to write before the batch fails.
+/// How long a SQLite store waits for the write lock before the batch fails.
 pub const BUSY_WAIT: Duration = Duration::from_secs(10);
 
-/// The pause between two tries for the write lock, at first. Short: with the pauses of SQLite's own
-/// busy time-out, one of several processes on a file may get no turn for seconds.
+/// The initial backoff between attempts to take the write lock. It is short because SQLite's own
+/// busy timeout can starve one of several processes for seconds.
 pub const BUSY_PAUSE: Duration = Duration::from_micros(200);
 
-/// How long a process waits for its turn before the others let it go first: some ten commits.
+/// How long a process waits for the write lock before it is overdue and other processes yield to
+/// it. This is about ten commits.
 pub const OVERDUE: Duration = Duration::from_millis(10);
 
-/// The part of its busy wait in which a process lets the overdue go first; the rest is for SQLite's
-/// lock, should one of them have been stopped.
+/// A process yields to overdue processes for at most its busy wait divided by this number. The
+/// remaining time is for SQLite's own lock, in case an overdue process has been stopped.
 pub const COURTESY_PART: u32 = 10;
 
-/// The pause of the one that the others let go first.
+/// The backoff of an overdue process.
 pub const OVERDUE_PAUSE: Duration = Duration::from_micros(50);
 
-/// How long the pause stays as it was at first: several turns of a handful of processes.
+/// How long the backoff keeps its initial value. A handful of processes can each commit several
+/// times in this period.
 pub const BUSY_FAIR: Duration = Duration::from_millis(50);
 
-/// The pause of one that has waited long, as it does among many processes. Sixty-four of them then
-/// try 32,000 times a second; with the first pause it would be 320,000 times, which two cores
-/// cannot do.
+/// The backoff after a long wait, which is typical with many processes. It limits 64 processes to
+/// 32,000 attempts per second. The initial backoff would allow 320,000, which is too many for two
+/// cores.
 pub const BUSY_PAUSE_MAX: Duration = Duration::from_millis(2);
 
 const _: () = assert!(
@@ -38,26 +40,26 @@ const _: () = assert!(
     "the overdue go first before pauses grow, and pause less than others"
 );
 
-/// How often the clock of a database is recorded in it: what the time of day was set by in less than
-/// this before a machine went down is taken for time that it was off. A copy of a database that is
-/// younger than this may be put back under it unnoticed.
+/// How often a clock reading is stored in the database.
+///
+/// A wall-clock adjustment within this interval before a shutdown is mistaken for downtime.
+/// Restoring a copy of the database that is younger than this may go unnoticed.
 pub const CLOCK_RECORD_EVERY_MS: u64 = 10_000;
 
-/// How often a process looks whether the record is still the one that it knows, or a later one.
+/// How often a process checks that the stored clock reading has not been replaced by an older one.
 pub const CLOCK_LOOK_EVERY_MS: u64 = 1_000;
 
-/// How often a store that fails says so in the log.
+/// How often a failing store logs its error.
 pub const FAILURES_EVERY: Duration = Duration::from_secs(1);
 
-/// How often an idle store moves its log to the database, once that is larger than
-/// [`LOG_BYTES_IDLE`].
+/// How often an idle store checkpoints a write-ahead log that is larger than [`LOG_BYTES_IDLE`].
 pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 
-/// How often a store in an application's file looks for planner statistics of its tables. Each look
-/// scans the list of the file's tables and indexes.
+/// How often a store in an application's file checks for planner statistics on its tables. Each
+/// check scans the list of the file's tables and indexes.
 pub const STATISTICS_EVERY: Duration = Duration::from_secs(1);
 
-/// A log of this size is small: a thousand renewals of leases.
+/// The largest write-ahead log that an idle store does not checkpoint: about 1,000 lease renewals.
 pub const LOG_BYTES_IDLE: u64 = 1 << 20;
 
 /// The number of pages in the write-ahead log that triggers a checkpoint. With 2 KiB pages this is
@@ -72,11 +74,11 @@ pub const SHRINK_PAGES: i64 = 512;
 /// jobs does not move pages.
 pub const FREE_PART: i64 = 16;
 
-/// The most data with which a database is rewritten on opening so that it can shrink. That takes a
-/// few seconds, well below the [`BUSY_WAIT`] of a process that starts meanwhile.
+/// The largest database that is rewritten on opening to enable shrinking. The rewrite takes a few
+/// seconds, well below the [`BUSY_WAIT`] of a process that starts meanwhile.
 pub const REWRITE_BYTES_MAX: u64 = 128 << 20;
 
-/// Connections for the transactions of a node's handlers, unless set.
+/// The default number of connections for the transactions of a node's handlers.
 #[cfg(feature = "postgres")]
 pub const CONNECTIONS_MAX: usize = 8;
 
@@ -89,29 +91,30 @@ pub const SERVER_MESSAGES_MAX: usize = 512;
 #[cfg(feature = "postgres")]
 pub const CONNECT_WAIT: Duration = Duration::from_secs(3);
 
-/// How long a PostgreSQL server may acknowledge nothing before its connection counts as cut.
+/// How long sent data may stay unacknowledged before a PostgreSQL connection counts as broken.
 #[cfg(feature = "postgres")]
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a connection may be idle before it is seen whether the server is there. What stands between may
-/// forget an idle connection within minutes.
+/// How long a connection may be idle before a keepalive probe is sent. Middleboxes may drop an idle
+/// connection within minutes.
 #[cfg(feature = "postgres")]
 pub const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// The pause after a first unsuccessful connection; it doubles.
+/// The backoff after the first failed connection attempt. It doubles with each failure.
 #[cfg(feature = "postgres")]
 pub const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The upper limit on that pause. It bounds how long a node takes to notice a promoted standby.
+/// The maximum reconnection backoff. It bounds how long a node takes to notice a promoted standby.
 #[cfg(feature = "postgres")]
 pub const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How much longer jobs pause, at most, while no transaction can be begun for them, and how often that is logged.
+/// The maximum extra backoff for jobs whose transaction cannot be started. It is also the interval
+/// at which that failure is logged.
 #[cfg(feature = "postgres")]
 pub const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// An insert of more jobs than this has a connection that the starts and ends of others do not wait for. Fewer share the
-/// commits of those.
+/// An insert of more jobs than this uses a separate connection, so that it does not delay starts
+/// and completions. Smaller inserts are committed together with them.
 #[cfg(feature = "postgres")]
 pub const INSERT_APART: usize = 128;
 
@@ -123,11 +126,11 @@ pub const SERIAL_KEYS_APART: usize = 8;
 #[cfg(feature = "postgres")]
 pub const DEMANDS_MAX: usize = 8;
 
-/// How much longer than others a large insert may take, for each of its jobs: some ten times what one takes.
+/// The extra timeout per job of a large insert. It is about ten times the usual cost of a job.
 #[cfg(feature = "postgres")]
 pub const INSERT_WAIT: Duration = Duration::from_micros(500);
 
-/// How often a transaction is tried that the server gave up because of another one.
+/// The maximum number of attempts for a transaction that the server aborts because of a conflict.
 #[cfg(feature = "postgres")]
 pub const CONFLICTS_MAX: u32 = 8;
 
@@ -146,18 +149,18 @@ pub const LOCK_WAIT: Duration = Duration::from_millis(200);
 #[cfg(feature = "postgres")]
 pub const TURN_LOCK_WAIT: Duration = Duration::from_millis(10);
 
-/// The number of parts into which such a batch is split. Their commits together take about as long as
-/// one more wait.
+/// The number of parts into which a blocked batch of turns is split. Committing all parts takes
+/// about as long as one more lock wait.
 #[cfg(feature = "postgres")]
 pub const TURN_SPLIT_PARTS: usize = 16;
 
-/// The largest insert whose messages are each notified to their hosts. Every node receives every
-/// notification, and one claim finds more messages at less cost.
+/// The largest insert that sends one notification per actor message. Every node receives every
+/// notification, so a single claim is cheaper for more messages.
 #[cfg(feature = "postgres")]
 pub const NOTIFIED_MESSAGES_MAX: usize = 8;
 
-/// How long an insert waits for a transaction that has its unique key before it makes way for other
-/// requests.
+/// How long an insert waits for a transaction that holds the same unique key before it yields to
+/// other requests.
 #[cfg(feature = "postgres")]
 pub const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 
@@ -166,19 +169,21 @@ pub const KEY_LOCK_WAIT: Duration = Duration::from_millis(5);
 #[cfg(feature = "postgres")]
 pub const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
-/// How long a job that SQL enqueued for a node is left to that node, if it may not know of the job
-/// yet. This covers a poll, a nudge and a claim.
+/// How long a job enqueued through SQL stays reserved for its preferred node, which may not have
+/// seen it yet. This covers a poll, a nudge and a claim.
 #[cfg(feature = "postgres")]
 pub const AFFINITY_PATIENCE: Duration = Duration::from_millis(40);
 
-/// The number of recent commits that are checked after a reconnection. More than one, because other
-/// nodes may have moved the job of the last commit on.
+/// The number of recent commits that are checked after a reconnection. One is not enough, because
+/// other nodes may since have changed the job of the last commit.
 #[cfg(feature = "postgres")]
 pub const MARKS_MAX: usize = 16;
 
-/// How long a commit is checked for. This is less than the shortest retention period, so a job that
-/// has been pruned is not mistaken for a lost one. If an operator deletes a job within 45 s of its
-/// end, which has to be longer than this, `meshwork.resume` skips the commits before the deletion.
+/// The maximum age of a commit that is checked after a reconnection. It is below the shortest
+/// retention period, so a pruned job is not mistaken for a lost one.
+///
+/// If an operator deletes a job within 45 s of its completion, `meshwork.resume` skips the commits
+/// before the deletion. This value must stay below those 45 s.
 #[cfg(feature = "postgres")]
 pub const MARKS_KEPT: Duration = Duration::from_secs(30);
 
@@ -190,7 +195,8 @@ pub const MIGRATION_LOCK_WAIT: Duration = Duration::from_secs(2);
 #[cfg(feature = "postgres")]
 pub const MIGRATION_REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// How often a migration tries to lock its tables, which takes about five minutes.
+/// The maximum number of attempts of a migration to lock its tables. Together they take about five
+/// minutes.
 #[cfg(feature = "postgres")]
 pub const MIGRATION_TRIES_MAX: u32 = 50;
 

@@ -16,20 +16,20 @@ use super::limits::MAILBOX_MAX;
 use super::messages::{Call, Close};
 use super::notices::Notices;
 
-/// The store that forgets.
+/// A store that keeps its jobs only in memory.
 #[derive(Debug)]
 pub struct MemoryStore {
     table: JobTable,
     clock: StoreClock,
-    /// By how much its steady clock is ahead of the uptime.
+    /// The offset of the store's monotonic clock from the uptime.
     ahead_ms: u64,
     closed: bool,
-    /// To who listens for jobs that become due by the end of others.
+    /// Notifies the listener of released dependants and of mail.
     notices: Option<mpsc::Sender<Notice>>,
 }
 
 impl MemoryStore {
-    /// An empty store that takes the time by `clock` and treats crashed jobs by `crash_rule`.
+    /// Creates an empty store that reads `clock` and applies `crash_rule` to crashed jobs.
     pub fn new(clock: StoreClock, crash_rule: CrashRule) -> Self {
         Self {
             table: JobTable::new(StoreId(fastrand::u64(..) >> 1), crash_rule),
@@ -40,7 +40,8 @@ impl MemoryStore {
         }
     }
 
-    /// What the store says of jobs that become due because others have ended. For one listener.
+    /// Returns the store's notices, such as that a job became due because another one finished.
+    /// Only one listener is supported.
     pub fn notices(&mut self) -> Notices {
         let (sender, notices) = Notices::new();
         self.notices = Some(sender);
@@ -80,7 +81,7 @@ where
         if let Some(priority) = self.table.take_released()
             && let Some(notices) = &self.notices
         {
-            // Where some wait to be read, one more says nothing new.
+            // If the channel is full, the unread notices make this one redundant.
             let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
         }
         if let Some(notices) = &self.notices {

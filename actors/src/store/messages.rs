@@ -48,7 +48,7 @@ impl<R: Request> Message for Call<R> {
     type Result = StoreResult<R::Response>;
 }
 
-/// The answer of a store to a [`Call`], when it comes.
+/// The future of a store's reply to a [`Call`].
 pub type Answer<R> = Map<
     RecipientRequest<Call<R>>,
     fn(
@@ -56,17 +56,17 @@ pub type Answer<R> = Map<
     ) -> StoreResult<<R as Request>::Response>,
 >;
 
-/// What a recipient of a store's requests can do.
+/// Extension methods for sending a request to a store.
 pub trait AskStore<R: Request> {
-    /// Asks the store. The request is sent by the call itself, in order with what else is sent; the
-    /// future only waits for the answer.
+    /// Sends `request` immediately, in order with other messages. The returned future only waits
+    /// for the reply.
     ///
     /// # Errors
-    /// Those of the request; [`StoreError::Stopped`] when the store is gone: whether it did what it
-    /// was asked is not known then.
+    /// Returns the request's own errors, or [`StoreError::Stopped`] if the store has stopped. In
+    /// that case the request may or may not have been executed.
     fn call(&self, request: R) -> Answer<R>;
 
-    /// Asks the store, without waiting for its answer.
+    /// Sends `request` and discards the reply.
     fn tell(&self, request: R);
 }
 
@@ -84,14 +84,14 @@ where
     }
 }
 
-/// Closes the store after what was sent before. What is sent later is refused.
+/// Closes the store after all earlier requests. Later requests are rejected.
 #[derive(Clone, Debug, Message)]
 #[rtype(result = "()")]
 pub struct Close;
 
-/// A request that a [`StoreHandle`] has a recipient for: every request of the protocol.
+/// A request that can be sent through a [`StoreHandle`]. Every store request implements this.
 pub trait StoreRequest: Request + Send + Sized + 'static {
-    /// The recipient of this request.
+    /// Returns the recipient for this type of request.
     fn recipient(store: &StoreHandle) -> &Recipient<Call<Self>>;
 }
 
@@ -239,7 +239,7 @@ impl StoreHandle {
     /// Closes the store after all earlier requests. The future completes when the store's files are
     /// closed.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
-        // A store that is gone is closed.
+        // A store that has already stopped counts as closed.
         self.close.send(Close).map(drop)
     }
 }

@@ -18,13 +18,13 @@ const NOTICES_MAX: usize = 1_024;
 pub struct Notices(mpsc::Receiver<Notice>, Mailroom, Option<mpsc::Sender<Notice>>);
 
 impl Notices {
-    /// Also returns the end that the store writes to.
+    /// Creates the channel, and returns the store's sender and the node's receiver.
     pub fn new() -> (mpsc::Sender<Notice>, Self) {
         let (sender, receiver) = mpsc::channel(NOTICES_MAX);
         (sender, Self(receiver, Mailroom::default(), None))
     }
 
-    /// Returns the place to which notices of mail are diverted.
+    /// Returns the router to which mail notices are diverted.
     pub fn mailroom(&self) -> Mailroom {
         self.1.clone()
     }
@@ -36,7 +36,7 @@ impl Notices {
         hints
     }
 
-    /// Returns the next notice that no waiting flow takes, or `None` when the store is closed.
+    /// Returns the next notice that is not diverted, or `None` when the store is closed.
     pub async fn next(&mut self) -> Option<Notice> {
         loop {
             let notice = self.0.recv().await?;
@@ -50,13 +50,13 @@ impl Notices {
             }
             let Notice::Mail { job, source } = notice else { return Some(notice) };
             let Some(flow) = self.1.0.get(&job) else { return Some(notice) };
-            // A flow that misses a hint finds its mail when it is suspended.
+            // A flow that misses the notice finds its mail when it is suspended.
             let _ = flow.try_send(source);
         }
     }
 }
 
-/// Passes notices of mail to the flows that wait on this node.
+/// Routes mail notices to the flows that wait on this node.
 #[derive(Clone, Debug, Default)]
 pub struct Mailroom(Arc<DashMap<JobId, mpsc::Sender<u32>>>);
 

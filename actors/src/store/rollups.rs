@@ -10,11 +10,11 @@ use meshwork_protocol::store::{StoreError, StoreResult};
 
 use super::messages::StoreHandle;
 
-/// The additions that are kept during an outage, which cover half an hour.
+/// The maximum number of additions buffered during an outage. This covers half an hour.
 const UNWRITTEN_MAX: usize = 120;
-/// The swaps that a write may lose before it is left to the next.
+/// How many compare-and-swap conflicts a write tolerates before it is deferred to the next flush.
 const CONFLICTS_MAX: usize = 8;
-/// The rollups in one round trip, which job traffic has to wait for.
+/// The number of rollups read per round trip. Job traffic has to wait for each round trip.
 const READ_STEP: usize = 12;
 
 /// Reads the history of a period that ends now.

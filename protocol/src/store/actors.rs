@@ -5,14 +5,15 @@
 //! actor's address as its routing key. It has no serial key, so it holds up nothing until it *fires*:
 //! one commit then replaces it by a message at the front of the key. A claim never starts a timer.
 //!
-//! Timers and stored messages are ordered by their due times, and among equals by their insertion.
-//! The front of the key stays ahead of every timer if it has the [`fired_origin`], has an error from an
-//! earlier attempt, is snoozed, or is held by another node or by the owner's job scheduler. So does a
-//! [hold](super::unwinding) on the key. A timer that an operator runs or retries is due from then on, unless
-//! it was due before.
+//! Timers and stored messages are ordered by due time, then by insertion. A timer that an operator
+//! runs or retries is due from that moment, unless it was due earlier.
 //!
-//! Both requests carry the turns of many actors, at most one for each. Each turn takes effect as a whole
-//! or not at all, whatever happens to the others. Both are safe to repeat, and fail with
+//! No timer overtakes a [hold](super::unwinding) on the key. Nor does a timer overtake a front
+//! message that has the [`fired_origin`], has an error from an earlier attempt, is snoozed, or is
+//! claimed by another node or by the owner's job scheduler.
+//!
+//! Both requests carry the turns of many actors, at most one per actor. Each turn is atomic and
+//! independent of the others. Both requests are safe to repeat, and fail with
 //! [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
 //!
 //! A store may interleave the turns of one request. PostgreSQL waits for no other transaction, so it may
@@ -30,37 +31,37 @@ use crate::job::{Claim, ClaimedJob, JobSpec, TIMER_ORIGIN};
 #[cfg(doc)]
 use crate::job::{fired_origin, timer_origin};
 
-/// Returns the address of the actor whose [timers](Opened::timers) include `job` while it is unfinished.
+/// Returns the address of the actor that `job` is a [timer](Opened::timers) of, if any.
 pub fn timer_address(job: &JobSpec) -> Option<&Arc<str>> {
     job.key.as_ref().filter(|_| job.origin.as_str() == TIMER_ORIGIN)
 }
 
-/// Reads what some actors have to do next, and claims their first messages.
+/// Reads the pending work of some actors, and claims their first messages.
 #[derive(Clone, Debug)]
 pub struct OpenTurns {
     /// The node that hosts the actors.
     pub owner: Owner,
-    /// The handlers and queues of the messages that it can run.
+    /// The handlers and queues of the messages that the node can run.
     pub accepts: HandlerSet,
-    /// The actors.
+    /// One entry per actor.
     pub turns: Vec<OpenTurn>,
 }
 
 impl Request for OpenTurns {
-    /// One for each turn, in order.
+    /// One result per turn, in request order.
     type Response = Vec<Opened>;
 }
 
 /// The part of [`OpenTurns`] for one actor.
 ///
-/// The actor's timers that the owner has claimed are scheduled again, except for one that is
-/// [next](Next::Timer). They can be claimed after [`TIMER_RECHECK`](super::limits::TIMER_RECHECK), and
-/// keep their place in the order.
+/// The actor's timers that the owner has claimed are rescheduled, except for one that is
+/// [next](Next::Timer). They can be claimed again after
+/// [`TIMER_RECHECK`](super::limits::TIMER_RECHECK), and keep their position in the order.
 #[derive(Clone, Debug)]
 pub struct OpenTurn {
     /// The actor.
     pub key: StateKey,
-    /// The version of the state that the owner has, whose record is then left out.
+    /// The version of the owner's cached state. If it is current, the response omits the record.
     pub known: i64,
     /// The claim that the owner believes to be on the front of the key.
     pub held: Option<Claim>,
@@ -70,14 +71,15 @@ pub struct OpenTurn {
     pub may_claim: bool,
     /// The maximum number of followers.
     pub followers: usize,
-    /// A call that is not stored, to be [checked](Opened::is_restricted).
+    /// A call that is not stored yet, to be [checked](Opened::is_restricted) against pauses and
+    /// limits.
     pub probe: Option<Arc<JobSpec>>,
-    /// Stored messages that were calls, each of which arrived at least this many milliseconds ago. They
-    /// stay ahead of a timer that has been due for a shorter time.
+    /// The stored messages that began as calls, each with a lower bound on its age in milliseconds.
+    /// Such a message stays ahead of a timer that became due after the call arrived.
     pub arrivals: Vec<(JobId, u64)>,
 }
 
-/// What the store has for an actor.
+/// An actor's stored state and pending work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opened {
     /// The committed state.
@@ -87,10 +89,11 @@ pub struct Opened {
     /// Version 0.1.2 fires a timer by appending a message that keeps the timer's origin. Such a message
     /// is listed here until it finishes, and is otherwise an ordinary stored message.
     pub timers: Vec<JobId>,
-    /// What comes first.
+    /// The message or timer to handle first.
     pub next: Next,
-    /// The stored messages behind a front that the owner holds, as [`ReadTurn`](super::turns::ReadTurn)
-    /// selects them. They also end before a message that comes after a due timer.
+    /// The stored messages behind the owner's front message, selected as by
+    /// [`ReadTurn`](super::turns::ReadTurn). The list also stops at the first message that a due
+    /// timer precedes.
     pub followers: Vec<Arc<JobSpec>>,
     /// Whether the actor has no due timer, no hold, and no stored message besides those in this response.
     pub is_complete: bool,
@@ -101,21 +104,23 @@ pub struct Opened {
 /// The first of an actor's stored messages and due timers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Next {
-    /// There is none.
+    /// The actor has no stored message and no due timer.
     #[default]
     Nothing,
     /// The message of [`OpenTurn::held`], which the owner still holds under that claim.
     Held,
-    /// Another accepted message that the owner holds, by this request or an earlier one. `started_in` is
-    /// set if it is started, and `attempt` is then the number of the attempt that has started.
+    /// A different message that the owner accepts, and has claimed in this request or an earlier
+    /// one. If it is started, `started_in` is set and `attempt` is the number of the running
+    /// attempt.
     Message(ClaimedJob),
-    /// A timer, whoever has claimed it and whatever its handler is.
+    /// A due timer, regardless of its handler and of which node has claimed it.
     Timer {
         /// The timer's job.
         spec: Arc<JobSpec>,
-        /// How long it has been due.
+        /// How long the timer has been due.
         late: Duration,
-        /// Whether the actor has no stored message, so that a call from before that time may go first.
+        /// Whether the actor has no stored message. If so, a call that arrived before the timer was
+        /// due may go first.
         is_alone: bool,
     },
     /// A message that the owner does not hold or does not accept, or a hold on the key.
@@ -132,7 +137,7 @@ pub struct CloseTurns {
 }
 
 impl Request for CloseTurns {
-    /// One for each turn, in order.
+    /// One result per turn, in request order.
     type Response = Vec<Closed>;
 }
 
@@ -152,26 +157,30 @@ pub struct CloseTurn {
     pub key: StateKey,
     /// The version that the state must have.
     pub known: i64,
-    /// The new state, unless it is unchanged. One without a record is deleted.
+    /// The new state, or `None` if it is unchanged. A state without a record is deleted.
     pub state: Option<State>,
-    /// The front of the key, which must be running under this claim. It succeeds.
+    /// The front message, which is marked as succeeded. It must be running under this claim.
     pub leader: Option<(Claim, Answer)>,
-    /// The stored messages behind it, which must be unfinished. They succeed.
+    /// The stored messages behind the leader, which are marked as succeeded. They must be
+    /// unfinished.
     pub followers: Vec<(JobId, Answer)>,
     /// The messages that are not stored yet. They are inserted in this order, as if they had succeeded
     /// on the owner at their first attempt. Their terms have only a serial key, a queue, a trace and metadata.
     pub calls: Vec<(Arc<JobSpec>, Answer)>,
-    /// Set if no [`OpenTurn`] has preceded the calls. The actor must then have this number of timers,
-    /// none of them due when the calls arrived, and no stored message or hold.
+    /// The expected number of timers, if no [`OpenTurn`] preceded the calls. In that case no timer
+    /// may have been due when the calls arrived, and the actor must have no stored message or hold.
     pub unread: Option<usize>,
     /// The last of the calls arrived at least this many milliseconds ago.
     pub waited_ms: u64,
-    /// A timer that fires, which must be unfinished and due, and its message. The timer is deleted, and the
-    /// message is queued as the front of the key. The previous front must come after the timer. It returns
-    /// to its place in the order of insertion, without its claim, and its start is [undone](super::Unstart).
-    /// If the message's id exists, only the timer is deleted. Such a turn has no leader, followers or calls.
+    /// A timer to fire, and its message. The timer must be unfinished and due, and must precede the
+    /// key's front message. Such a turn has no leader, followers or calls.
+    ///
+    /// The timer is deleted, and its message is queued as the new front. The previous front loses
+    /// its claim, has its start [undone](super::Unstart), and returns to its position in insertion
+    /// order. If the message's id already exists, only the timer is deleted.
     pub fires: Option<(JobId, NewJob)>,
-    /// The last message of the timer that fires, which must not be [interrupted](Closed::Interrupted).
+    /// The message from the timer's previous firing, which must not be
+    /// [interrupted](Closed::Interrupted).
     pub previous: Option<JobId>,
     /// Timers of the actor to delete, even if they are claimed. Other ids, and jobs with a serial key, are ignored.
     /// A timer that is the prerequisite of an unfinished job is cancelled instead, also when it fires.
@@ -218,16 +227,17 @@ impl CloseTurn {
     }
 }
 
-/// What a store has done with a turn. The first refusal that applies is reported.
+/// The outcome of closing a turn. If several refusals apply, the first one is reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Closed {
-    /// The turn is committed. A repeat gets this response if its leader has succeeded under its claim.
-    /// The repeat of a turn without a leader may be refused instead.
+    /// The turn is committed. A repeated turn also gets this response if its leader has succeeded
+    /// under the same claim. A repeated turn without a leader may be refused instead.
     Done {
         /// Whether the actor may now have a stored message or a due timer. It is `false` after a turn
         /// that has no leader, fires no timer and inserts no job.
         has_more: bool,
-        /// The positions of the signals whose receiver is unknown or has finished. A repeat lists none.
+        /// The indexes of the signals whose receiver is unknown or has finished. Empty for a
+        /// repeated turn.
         undelivered: Vec<usize>,
     },
     /// A call has to be stored first: its id is taken, its queue is paused or a mesh-wide limit applies.

@@ -18,7 +18,7 @@ use crate::job::ClaimedJob;
 use crate::limits::KEY_NODES;
 use crate::router::{Router, rank};
 
-/// How many reserved jobs of one tenant a claim looks past.
+/// The maximum number of reserved jobs that a claim skips per tenant.
 pub const LOOK_PAST: usize = 64;
 
 /// After a claim has skipped this many tenants because all their jobs are reserved, it takes reserved
@@ -28,19 +28,19 @@ pub const SKIPPED_TENANTS_MAX: usize = 64;
 /// The most ranges that a [`Route`] examines.
 pub const ROUTE_RANGES_MAX: usize = 64;
 
-/// The jobs that a [`Route`] examines for each handler, shared equally among its ranges.
+/// The number of jobs that a [`Route`] examines per handler, divided equally among its ranges.
 const ROUTE_JOBS_MAX: usize = 512;
 
-/// A range of the queue in which a claim has met reserved jobs.
+/// A range of the queue in which a claim has found reserved jobs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Left {
     /// The affinity of the jobs.
     pub node: NodeId,
-    /// Their priority.
+    /// The priority of the jobs.
     pub priority: i16,
-    /// Their tenant.
+    /// The tenant of the jobs.
     pub tenant: Tenant,
-    /// How long the oldest of them has been due.
+    /// How long the oldest job has been due.
     pub due_for: Duration,
 }
 
@@ -60,12 +60,12 @@ pub struct Claimed {
     /// The reserved jobs that the claim skipped or took, in no order. It is a sample, and is empty
     /// without a [`Reserve`].
     pub left: Vec<Left>,
-    /// The lanes to whose jobs the claim has left places of a mesh-wide limit, each with the first
-    /// of those jobs.
+    /// The lanes for which the claim has left permits of a mesh-wide limit unused, each with its
+    /// first waiting job.
     pub rivals: BTreeMap<HandlerQueue, Rival>,
 }
 
-/// A job of another node, to which a claim has left a place.
+/// Another node's job, for which a claim has left a permit unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rival {
     /// The job's priority.
@@ -80,7 +80,7 @@ pub struct Rival {
 pub struct FinishAndClaim(pub Finish, pub ClaimAndReport);
 
 impl Request for FinishAndClaim {
-    /// The responses to the two parts. If the request fails as a whole, either may be at fault.
+    /// The responses to the two parts. An error for the whole request may come from either part.
     type Response = (StoreResult<Vec<bool>>, StoreResult<Claimed>);
 }
 
@@ -108,7 +108,7 @@ pub type Routed = BTreeMap<NodeId, i16>;
 /// A queued job with a key, which a store identifies by a `J`.
 #[derive(Clone, Debug)]
 pub struct KeyedJob<'a, J> {
-    /// The store's name for the job.
+    /// The store's identifier for the job.
     pub job: J,
     /// The range that the job was found in.
     pub range: &'a Left,
@@ -131,8 +131,9 @@ impl Route {
 
     /// Returns the jobs whose affinity changes, each with its new node.
     ///
-    /// A job whose affinity cannot run it goes to its key's owner. Of the other jobs, the sender
-    /// takes those for which it is earliest on the ring, and the oldest among equals.
+    /// If a job's preferred node cannot run it, the job goes to its key's owner. From the remaining
+    /// jobs, the sender takes up to `overflow`. It prefers keys for which it ranks highest on the
+    /// ring, then older jobs.
     pub fn decide<'a, J>(&self, jobs: Vec<KeyedJob<'a, J>>) -> Vec<(KeyedJob<'a, J>, &NodeId)> {
         let (mut moves, mut overflow) = (Vec::new(), Vec::new());
         for job in jobs {

@@ -1,8 +1,9 @@
-//! When and for how long the attempts of a job ran, and what the failed ones logged.
+//! The start times and durations of a job's attempts, and the logs of the failed ones.
 //!
-//! A store notes the time whenever it starts a job. The node corrects that with a [`Run`] at the end,
-//! because a started job may wait for a slot and its completion for a batch. The current or final attempt
-//! is kept in the job's row and a failed one with its error, so no attempt costs a further row.
+//! A store records the time at which it starts a job. The node corrects the timing with a [`Run`]
+//! when the attempt finishes, because a started job may wait for a slot, and its completion may
+//! wait for a batch. The current or final attempt is stored in the job's row, and a failed attempt
+//! with its error, so attempts need no extra rows.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub struct ReadAttempts {
 }
 
 impl Request for ReadAttempts {
-    /// Oldest first.
+    /// The attempts, oldest first.
     type Response = Vec<AttemptRecord>;
 }
 
@@ -40,7 +41,7 @@ pub struct AttemptRecord {
     pub started_ms: Option<u64>,
     /// How long the handler ran. `None` while it runs, or if its node was lost.
     pub duration_ms: Option<u64>,
-    /// When the end was stored.
+    /// When the attempt's result was stored.
     pub ended_ms: Option<u64>,
     /// The last `tracing` events of a failed attempt, as the text of a JSON array.
     #[serde(serialize_with = "embedded")]
@@ -57,7 +58,8 @@ impl AttemptRecord {
         [started_ms, ran_ms, ended_ms]: [Option<u64>; 3],
         log: Option<Arc<str>>,
     ) -> Self {
-        // An attempt that commits its own result sends no `Run`, but its end is not delayed either.
+        // An attempt that commits its own result sends no `Run`. Its completion is not delayed by
+        // batching, so the stored times give its duration.
         let stored_ms = || ended_ms?.checked_sub(started_ms?).filter(|_| status.is_final());
         Self {
             attempt,

@@ -10,8 +10,8 @@
 //! - Each request is either in exactly one batch or rejected.
 //! - A batch holds at most [`BATCH_UNITS_MAX`] units, plus the request that crosses this limit.
 //! - About [`WAITING_UNITS_MAX`] units can wait. Beyond that, only lease operations are admitted.
-//! - A flood cannot postpone a commit. Once that many units have arrived since the last commit, the
-//!   next one runs before any more requests are taken in.
+//! - A flood cannot postpone a commit. Once [`WAITING_UNITS_MAX`] units have arrived since the last
+//!   commit, the next commit runs before more requests are accepted.
 //!
 //! Waiting for other processes that use the same database, such as for SQLite's write lock, is up
 //! to each backend.
@@ -23,47 +23,47 @@ use super::limits::{BATCH_UNITS_MAX, WAITING_UNITS_MAX};
 use crate::machine::Machine;
 use crate::time::Instant;
 
-/// When a request's turn comes within a batch.
+/// Determines when a request runs within its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precedence {
-    /// Before all others.
+    /// Runs before all other requests.
     Lease,
-    /// In the order of arrival.
+    /// Runs in order of arrival.
     Write,
-    /// After the batch has been committed, of which it sees the effects.
+    /// Runs after the batch's writes are committed, and sees their effects.
     Read,
 }
 
-/// What a [`Batcher`] is told.
+/// An input to a [`Batcher`].
 #[derive(Debug)]
 pub enum Input<T, C> {
     /// A request is about to arrive.
     Arriving,
-    /// It is here.
+    /// A request has arrived.
     Arrived {
-        /// When its turn comes.
+        /// When the request runs within its batch.
         precedence: Precedence,
-        /// Its size, in the units of [`limits`](super::limits), at least 1.
+        /// The request's size, in the units of [`limits`](super::limits). At least 1.
         units: usize,
         /// The request.
         request: T,
     },
-    /// The turn that [`Effect::Schedule`] asked for.
+    /// Commits the next batch, as requested by [`Effect::Schedule`].
     Turn,
-    /// Let nothing more in; this caller is told when the last commit is done.
+    /// Stops accepting requests. The caller is notified after the last commit.
     Close(C),
 }
 
-/// What a [`Batcher`] asks for.
+/// An effect of a [`Batcher`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect<T, C> {
-    /// Call with [`Input::Turn`], soon: after what has arrived by then.
+    /// Send [`Input::Turn`] soon, after the requests that have arrived by then.
     Schedule,
-    /// Commit this batch, and answer it. At least one request.
+    /// Commit this batch and reply to its requests. The batch is never empty.
     Commit(Batch<T>),
-    /// Answer a request with an error: it does not wait.
+    /// Reject a request with this error. The request was not queued.
     Refuse(T, StoreError),
-    /// All is committed: close the store, and tell these callers.
+    /// Everything is committed. Close the store and notify these callers.
     Closed(Vec<C>),
 }
 
@@ -76,13 +76,15 @@ pub struct Batch<T> {
     pub reads: Vec<T>,
 }
 
-/// What waits for a commit. `T` is a request, `C` a caller that closes the store. It knows no time: what
-/// paces it is how long a commit takes.
+/// Groups queued requests into batches. `T` is a request, and `C` is a caller that closes the
+/// store.
+///
+/// The batcher uses no timers. The duration of each commit sets its pace.
 #[derive(Debug)]
 pub struct Batcher<T, C> {
     leases: VecDeque<Waiting<T>>,
     others: VecDeque<Waiting<T>>,
-    /// Of all that wait.
+    /// The total size of the queued requests.
     units: usize,
     units_since_commit: usize,
     turn_is_due: bool,
@@ -127,8 +129,8 @@ impl<T, C> Batcher<T, C> {
         self.schedule();
     }
 
-    /// Why a request cannot wait now. Lease operations are never refused for want of room: a node has
-    /// one of them in flight at a time.
+    /// Returns the error for a request that cannot be queued. A full queue still accepts lease
+    /// operations, because each node has at most one in flight.
     fn refusal(&mut self, precedence: Precedence) -> Option<StoreError> {
         if self.closed {
             return Some(StoreError::Stopped);
@@ -292,8 +294,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever arrives in whatever order: each request is in one batch or refused, those of one precedence
-        /// keep their order, a batch is within its bound, and a turn is due whenever something waits.
+        /// For any sequence of inputs: each request is batched once or refused, requests of equal
+        /// precedence keep their order, batches stay within their bound, and a flush is scheduled
+        /// whenever a request is queued.
         #[test]
         fn no_request_is_lost_or_done_twice(
             steps in prop::collection::vec((0u8..5, 1usize..2 * BATCH_UNITS_MAX), 1..200),

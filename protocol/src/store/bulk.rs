@@ -50,8 +50,9 @@ impl BulkAction {
         }
     }
 
-    /// Divides `jobs` into steps, without repetitions. Generated ids grow with time, so a retry takes
-    /// the oldest jobs first and the other actions the newest, as they do for a query.
+    /// Deduplicates `jobs` and splits them into batches. Generated ids increase with time, so a
+    /// retry handles the oldest jobs first and other actions the newest first, as when they select
+    /// jobs by a query.
     pub fn steps(self, mut jobs: Vec<JobId>) -> Vec<Vec<JobId>> {
         jobs.sort_unstable();
         jobs.dedup();
@@ -63,17 +64,17 @@ impl BulkAction {
     }
 }
 
-/// Returns the pause after a step of a bulk action that has taken `step`. The action then uses at
-/// most half of the store's time, and slows down when the store is busy.
+/// Returns how long to pause after a batch of a bulk action that took `step`. The action then uses
+/// at most half of the store's time, and slows down when the store is busy.
 pub fn pause_after(step: Duration) -> Duration {
     step.max(BULK_PAUSE_MIN)
 }
 
-/// Returns the remaining time up to which [`RunNow`] ends sleeps, given the remaining times of
-/// a job's unfinished sleeps and of its snooze.
+/// Returns how many milliseconds [`RunNow`] skips: every sleep with at most that much time left is
+/// ended. The arguments are the remaining times of the job's unfinished sleeps and of its snooze.
 ///
-/// A flow is due when its next sleep ends. It has abandoned the sleeps that end earlier, for example in
-/// a race, so those do not count as the next one unless there is no other.
+/// A flow is snoozed until its next sleep ends. Sleeps that end earlier were abandoned, for example
+/// in a race, so they are considered only if there is no other sleep.
 pub fn skipped_ms(sleeps_ms: &[u64], snooze_ms: u64) -> Option<u64> {
     let earliest_ms = snooze_ms.saturating_sub(SUSPENSION_LAG_MAX_MS);
     let next = sleeps_ms.iter().copied().filter(|ms| *ms >= earliest_ms).min();

@@ -1,6 +1,6 @@
 //! The store requests behind the [overview](crate::overview): bounded reads, and the shared row.
 //!
-//! Each read touches a number of rows that its request limits, however many jobs the store holds.
+//! Each request bounds the number of rows that it reads, however many jobs the store holds.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub struct CensusRow {
     pub paused: Vec<(QueueName, u64)>,
 }
 
-/// Takes the right to count, if the shared row is still as it was read.
+/// Claims the right to take the next census, if the shared row has not changed since it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClaimCensus {
     /// The [version](CensusRow::version) that was read.
@@ -92,7 +92,7 @@ impl Request for WriteCensus {
     type Response = ();
 }
 
-/// Reads what a census needs besides the jobs.
+/// Reads the store-wide facts that a census needs besides the jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadBasis;
 
@@ -133,17 +133,19 @@ impl Request for ListLanes {
 pub struct Lane {
     /// Identifies the lane in its store. It is not negative.
     pub id: i64,
-    /// The handler, or `None` for PostgreSQL's jobs from SQL that no node has given a lane yet.
+    /// The handler. On PostgreSQL, it is `None` for jobs enqueued through SQL that no node has
+    /// assigned to a lane yet.
     pub handler: Option<HandlerName>,
     /// The queue, or `None` if several queues share the lane.
     pub queue: Option<QueueName>,
     /// Whether the lane has jobs in [`Part::Queued`].
     pub has_queued: bool,
-    /// Whether it has jobs in [`Part::Overdue`], [`Part::Parked`], [`Part::Distant`] or [`Part::Later`].
+    /// Whether the lane has jobs in [`Part::Overdue`], [`Part::Parked`], [`Part::Distant`] or
+    /// [`Part::Later`].
     pub has_later: bool,
 }
 
-/// A set of jobs that a store can read from an index without passing over others.
+/// A set of jobs that a store can read from an index without scanning other jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// A lane's queued jobs.
@@ -152,8 +154,8 @@ pub enum Part {
     Overdue,
     /// A lane's jobs that a limit has parked.
     Parked,
-    /// A lane's scheduled and failed jobs that are due after [`distant_ms`]. The failed ones are halted,
-    /// and this part keeps any number of sleeping flows from hiding them.
+    /// A lane's scheduled and failed jobs that are due after [`distant_ms`]. The failed ones are
+    /// halted flows. They have their own part so that many sleeping flows cannot hide them.
     Distant,
     /// A lane's other scheduled and failed jobs.
     Later,
@@ -199,8 +201,8 @@ pub fn distant_ms(now: StoreTime) -> u64 {
     now.after(HALT_HORIZON.as_millis() as u64).ms
 }
 
-/// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness, and
-/// for how long its time has passed.
+/// Interprets the columns `due_by` and `due_ms` of the SQL stores. Returns the job's readiness and
+/// the time elapsed since its due time.
 pub fn read_due(now: StoreTime, due_by: i64, due_ms: u64) -> (Readiness, Duration) {
     let now_ms = if due_by & 1 == 0 { now.unix_ms } else { now.steady_ms };
     let readiness = match due_by {
@@ -218,18 +220,18 @@ pub struct ScanJobs {
     pub part: Part,
     /// The lanes to read, if the part [has lanes](Part::has_lanes).
     pub lanes: Vec<Lane>,
-    /// The most jobs to read in each lane, or in all if the part has no lanes.
+    /// The maximum number of jobs to read per lane, or in total if the part has no lanes.
     pub max: usize,
     /// Whether to count each tenant separately.
     pub by_tenant: bool,
 }
 
 impl Request for ScanJobs {
-    /// In no particular order. Similar jobs may be spread over several tallies.
+    /// The tallies, in no particular order. Similar jobs may be spread over several tallies.
     type Response = Vec<Tally>;
 }
 
-/// A number of similar jobs.
+/// A count of similar jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
     /// The id of the jobs' lane.
@@ -261,7 +263,7 @@ impl Tally {
     }
 }
 
-/// What a store found at some sequence numbers.
+/// The result of sampling jobs by sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sampled<T> {
     /// How many of the numbers the store has tried, at least one. It stops early if rows are slow

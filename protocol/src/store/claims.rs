@@ -1,22 +1,22 @@
 //! Selects the due jobs that a claim takes. The selection is the same for every backend, whatever
 //! its indexes.
 //!
-//! The highest priority comes first. Within a priority, tenants take turns in the order of their
-//! names, so a tenant with a million jobs cannot crowd out a tenant with one. In its turn, a tenant
-//! gets its jobs with affinity to the claiming node first, and otherwise its oldest. Affinity
-//! therefore never decides between tenants.
+//! The highest priority comes first. Within a priority, tenants are served round-robin in name
+//! order, so a tenant with a million jobs cannot crowd out a tenant with one. Within a tenant, jobs
+//! with affinity to the claiming node come first, then the oldest. Affinity therefore never decides
+//! between tenants.
 //!
-//! A *round* is one turn of every tenant. If a claim is full before the round is over, the next
-//! claim resumes the round after the last tenant served. It skips the *late* tenants, whose oldest
-//! job became due after the round began. Without this rule, a stream of new tenants with rising
+//! A *round* serves every tenant once. If a claim is full before the round is over, the next claim
+//! resumes the round after the last tenant served. It skips the *late* tenants, whose oldest job
+//! became due after the round began. Without this rule, a stream of new tenants with ascending
 //! names would keep the round from ending.
 //!
 //! A claim with a [`Reserve`](super::affinity::Reserve) skips the young jobs whose keys belong to other
 //! nodes, and takes the older ones only as far as the node needs them.
 //!
 //! To prevent starvation, every eighth claim takes one job from the opposite end of this order.
-//! Tenants that the claiming node reports to be at a limit are skipped here, and the store skips
-//! such handlers.
+//! This module skips the tenants that the claiming node reports as being at a limit. The store
+//! skips the handlers that are at a limit.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
@@ -29,52 +29,53 @@ use crate::store::affinity::{LOOK_PAST, Left, SKIPPED_TENANTS_MAX};
 use crate::store::limits::{LATE_PER_JOB, LATE_TENANTS_MAX};
 use crate::store::queues::HandlerQueue;
 
-/// Whose jobs are looked at.
+/// Selects jobs by their affinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Affinity {
-    /// Those that the claiming node should run.
+    /// Only jobs with affinity to the claiming node.
     Own,
-    /// All.
+    /// Jobs with any affinity.
     Any,
 }
 
 /// A due job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DueJob {
-    /// When it became due, by the steady clock.
+    /// When the job became due, on the monotonic clock.
     pub due_ms: u64,
-    /// Its number in the store.
+    /// The job's sequence number in the store.
     pub seq: u64,
-    /// Its tenant.
+    /// The job's tenant.
     pub tenant: Tenant,
 }
 
-/// The due jobs of a store, in the orders that it keeps. Each call costs about a look-up, and a step for each
-/// job that it returns.
+/// Ordered access to a store's due jobs. Each call costs about one index lookup, plus a constant
+/// per returned job.
 pub trait DueJobs {
-    /// A handler in one of its queues, as the store names it.
+    /// The store's identifier for a lane: a handler in one queue.
     type Handler: Copy;
-    /// Why a look-up fails.
+    /// The error of a failed lookup.
     type Error;
 
-    /// The highest priority below `below` that is due of a handler.
+    /// Returns the highest priority below `below` at which a handler has due jobs.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if the lookup fails.
     fn level(&mut self, of: Self::Handler, below: i16) -> Result<Option<i16>, Self::Error>;
 
-    /// The lowest priority that is due of a handler; where `above` is given, of those above it.
+    /// Returns the lowest priority at which a handler has due jobs. If `above` is set, only higher
+    /// priorities count.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if the lookup fails.
     fn lowest(&mut self, of: Self::Handler, above: Option<i16>)
     -> Result<Option<i16>, Self::Error>;
 
-    /// Returns the oldest due job of the first tenant after `after`, by name, that has one of a
-    /// handler at a priority.
+    /// Finds the next tenant after `after`, in name order, with due jobs for this handler and
+    /// priority. Returns that tenant's oldest such job.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if the lookup fails.
     fn head(
         &mut self,
         of: Self::Handler,
@@ -82,10 +83,10 @@ pub trait DueJobs {
         after: Option<&Tenant>,
     ) -> Result<Option<DueJob>, Self::Error>;
 
-    /// The oldest `max` due jobs of a tenant and a handler at a priority.
+    /// Returns a tenant's oldest `max` due jobs for this handler and priority.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if the lookup fails.
     fn jobs(
         &mut self,
         affinity: Affinity,
@@ -98,14 +99,14 @@ pub trait DueJobs {
     /// Returns the affinity of a due job, if the job has a key and the affinity is another node.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns the store's error if the lookup fails.
     fn reserved_for(&mut self, seq: u64) -> Result<Option<NodeId>, Self::Error>;
 }
 
-/// Every claim of this number takes one job from the other end of the order.
+/// One in this many claims takes a job from the opposite end of the order.
 const AROUND_EVERY: u64 = 8;
 
-/// Whose turn it is, from claim to claim.
+/// The round-robin position among tenants, which persists across claims.
 #[derive(Clone, Debug, Default)]
 pub struct ClaimTurns {
     /// The number of claims that have ended.
@@ -127,16 +128,18 @@ struct Round {
     began_ms: u64,
 }
 
-/// How many priorities may have a round that was cut short; beyond it all begin again.
+/// The maximum number of priorities with an unfinished round. Beyond it, all rounds restart.
 const ROUNDS_MAX: usize = 256;
 
 impl ClaimTurns {
-    /// The numbers of the up to `max` jobs that a claim takes, in their order. `handlers` are those that the
-    /// node runs now and that have due jobs, each with its highest priority; `tenants` says who has none, and
-    /// how many jobs each of the others has in a round. `now_ms` is the store's monotonic time.
+    /// Selects up to `max` jobs for a claim, and returns their sequence numbers in order.
+    ///
+    /// `handlers` lists the node's available handlers that have due jobs, each with its highest
+    /// priority. `tenants` gives the tenants to skip and the weights of the others. `now_ms` is the
+    /// store's monotonic time.
     ///
     /// # Errors
-    /// Those of `due`.
+    /// Returns any error from `due`.
     pub fn take<D: DueJobs>(
         &mut self,
         due: &mut D,
@@ -207,7 +210,8 @@ impl ClaimTurns {
         while claim.taken.len() < max {
             let room = max - claim.taken.len();
             let tenants = claim.tenants(level, resumed.as_ref(), room)?;
-            // New rounds are taken whole, as many as fill the claim if every tenant has enough jobs.
+            // Take as many whole new rounds as would fill the claim if every tenant had enough
+            // jobs.
             let weights: usize = tenants.keys().map(|tenant| claim.tenants.weight(tenant)).sum();
             let rounds = if resumed.is_some() { 1 } else { room.div_ceil(weights.max(1)) };
             let is_alone = resumed.is_none() && tenants.len() == 1 && level.affinities.len() > 1;
@@ -235,8 +239,8 @@ impl ClaimTurns {
         Ok(())
     }
 
-    /// Takes the oldest job of the lowest priority, whatever its affinity. No job then starves behind
-    /// urgent jobs, or behind a node's own jobs if it was placed on a node that has left.
+    /// Takes the oldest job of the lowest priority, whatever its affinity. This keeps low
+    /// priorities from starving, and also jobs that were placed on a node that has left.
     fn take_last_in_order<D: DueJobs>(
         &mut self,
         claim: &mut Selection<'_, D>,
@@ -284,18 +288,19 @@ struct Selection<'a, D> {
 /// The reserved jobs that a claim has met.
 #[derive(Default)]
 struct Reserved {
-    /// From when each of them counts as due, by its number.
+    /// The due time of each reserved job, by sequence number.
     due_ms: BTreeMap<u64, u64>,
     /// The earliest due time, by affinity, priority and tenant.
     oldest_ms: BTreeMap<(NodeId, i16, Tenant), u64>,
     /// The tenants that were skipped because the claim could take none of their jobs.
     skipped: BTreeSet<Tenant>,
-    /// Whether the claim has ended because the node needs no more of them.
+    /// Whether the claim has ended because the node needs no more reserved jobs.
     has_enough: bool,
 }
 
 impl<D: DueJobs> Selection<'_, D> {
-    /// Finds up to `max` tenants of each handler, from the start or in the rest of a round.
+    /// Finds up to `max` waiting tenants per handler, either from the start or in the rest of the
+    /// `resumed` round.
     fn tenants(
         &mut self,
         level: &Level<D::Handler>,
@@ -337,7 +342,7 @@ impl<D: DueJobs> Selection<'_, D> {
     }
 
     /// Takes up to `room` jobs in `rounds` rounds. Returns the tenant of the last job, and whether
-    /// any tenant may have more jobs. `is_alone` is whether no other tenant is waiting for a turn.
+    /// any tenant may have more jobs. `is_alone` means that only one tenant is waiting.
     fn take_rounds(
         &mut self,
         level: &Level<D::Handler>,
@@ -375,7 +380,8 @@ impl<D: DueJobs> Selection<'_, D> {
         let is_full = turns.len() == room;
         for &(_, tenant, seq) in &turns {
             self.taken.push(seq);
-            // Only the job from the opposite end is followed by another search once the room is full.
+            // Only a later search needs `known`. Once the room is full, there is one only if this
+            // was the single job from the opposite end.
             if !is_full || room == 1 {
                 self.known.entry(tenant.clone()).or_default().insert(seq);
             }
@@ -454,7 +460,7 @@ impl<D: DueJobs> Selection<'_, D> {
     }
 }
 
-/// The due jobs of one node's handlers in memory, as [`ClaimTurns::take`] looks at them.
+/// An in-memory view of one node's due jobs, for [`ClaimTurns::take`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InMemory<'a> {
     pub(super) own: &'a BTreeMap<(NodeId, HandlerQueue), DueSet>,
@@ -462,9 +468,9 @@ pub(super) struct InMemory<'a> {
     /// The affinity of each job that has a key.
     pub(super) keyed: &'a BTreeMap<u64, NodeId>,
     pub(super) node: &'a NodeId,
-    /// Handlers of one tenant each, whose jobs are left out.
+    /// The tenant and handler pairs whose jobs are excluded.
     pub(super) except: &'a HeldUp,
-    /// The numbers of single jobs that are left out.
+    /// The sequence numbers of individually excluded jobs.
     pub(super) skipped: &'a BTreeSet<u64>,
 }
 
@@ -525,7 +531,7 @@ impl<'a> DueJobs for InMemory<'a> {
     }
 }
 
-/// Due jobs of a handler in memory: by priority, then by tenant, then by age.
+/// The due jobs of one lane, ordered by priority, then tenant, then age.
 #[derive(Clone, Debug, Default)]
 pub struct DueSet {
     levels: BTreeMap<i16, BTreeMap<Tenant, BTreeSet<(u64, u64)>>>,
@@ -533,12 +539,12 @@ pub struct DueSet {
 }
 
 impl DueSet {
-    /// Jobs in it.
+    /// Returns the number of jobs.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the set has no jobs.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -562,23 +568,23 @@ impl DueSet {
         }
     }
 
-    /// The highest priority.
+    /// Returns the highest priority.
     pub fn highest(&self) -> Option<i16> {
         self.levels.keys().next_back().copied()
     }
 
-    /// The highest priority below this one.
+    /// Returns the highest priority below `below`.
     pub fn level(&self, below: i16) -> Option<i16> {
         self.levels.range(..below).next_back().map(|(level, _)| *level)
     }
 
-    /// As [`DueJobs::lowest`].
+    /// Returns the lowest priority, like [`DueJobs::lowest`].
     pub fn lowest(&self, above: Option<i16>) -> Option<i16> {
         let from = above.map_or(Unbounded, Excluded);
         self.levels.range((from, Unbounded)).next().map(|(level, _)| *level)
     }
 
-    /// Iterates over the due times and numbers of each priority and tenant, the lowest priority first.
+    /// Iterates over the `(due time, seq)` sets of each priority and tenant, lowest priority first.
     pub fn lines(&self) -> impl Iterator<Item = &BTreeSet<(u64, u64)>> {
         self.levels.values().flat_map(BTreeMap::values)
     }
@@ -593,7 +599,7 @@ impl DueSet {
         })
     }
 
-    /// As [`DueJobs::jobs`], without the jobs whose numbers are `skipped`.
+    /// Returns jobs like [`DueJobs::jobs`], except those in `skipped`.
     pub fn jobs(
         &self,
         level: i16,
@@ -623,7 +629,7 @@ mod tests {
         Tenant::new(name).unwrap()
     }
 
-    /// Due jobs of one handler, of the node "a" and of others.
+    /// The due jobs of one handler, with affinity to node "a" or to other nodes.
     struct Due {
         own: BTreeMap<(NodeId, HandlerQueue), DueSet>,
         any: BTreeMap<HandlerQueue, DueSet>,
@@ -684,7 +690,7 @@ mod tests {
         assert_eq!(due.take(&mut turns, 4), [6, 1, 4, 2]);
         assert_eq!(due.take(&mut ClaimTurns::default(), 9), [6, 1, 4, 2, 3, 5]);
         assert_eq!(due.take(&mut ClaimTurns::default(), 0), [0; 0]);
-        // One at a time they have their turns too.
+        // Tenants also alternate if each claim takes only one job.
         let due = Due::new(&jobs[..4]);
         let mut turns = ClaimTurns::default();
         let first: Vec<_> = (0..4).flat_map(|_| due.take(&mut turns, 1)).collect();
@@ -712,8 +718,8 @@ mod tests {
         assert_eq!(due.take_except(&mut turns, &["a", "b", "c"], 9), [0; 0]);
     }
 
-    /// Takes `max` jobs a claim, each of which is replaced at once, until every tenant of `quiet` has had one
-    /// of priority 0; `urgent` are claimed first each time.
+    /// Asserts that every `quiet` tenant gets a priority 0 job claimed, although the `urgent`
+    /// tenants' jobs go first. Each claim takes `max` jobs, which are replaced at once.
     #[track_caller]
     fn all_have_their_turn(urgent: &[&str], quiet: &[&str], max: usize) {
         let urgent = urgent.iter().map(|name| (*name, 9));
@@ -733,7 +739,7 @@ mod tests {
     #[test]
     fn no_tenant_starves_behind_urgent_jobs_of_others() {
         for max in [1, 2, 3, 4] {
-            // A trickle, two of them, and a flood that fills every claim.
+            // One urgent job, two urgent jobs, and enough of them to fill every claim.
             all_have_their_turn(&["x"], &["a", "b", "c", "d"], max);
             all_have_their_turn(&["m", "x"], &["a", "b", "c", "d"], max);
             all_have_their_turn(&["m"; 30], &["a", "b", "n", "z"], max);
@@ -742,11 +748,11 @@ mod tests {
 
     /// Queues a job for each name, one per millisecond, and claims `max` jobs after every `max`
     /// arrivals once `backlog` jobs wait. Checks how many jobs are claimed while each tenant waits
-    /// for its turn.
+    /// to be served.
     fn check_waits(names: &[String], backlog: usize, max: usize) {
         let (mut due, mut turns) = (Due::new(&[]), ClaimTurns::default());
         let mut queued = BTreeMap::<u64, DueJob>::new();
-        // For each waiting tenant, the turns that other tenants have had since its last one.
+        // For each waiting tenant, the other tenants that were served since it was last served.
         let mut passed = BTreeMap::<Tenant, Vec<Tenant>>::new();
         for (name, seq) in names.iter().zip(1u64..) {
             let job = DueJob { due_ms: seq, seq, tenant: tenant(name) };
@@ -763,7 +769,8 @@ mod tests {
                 passed.remove(&job.tenant);
                 for (waiting, others) in &mut passed {
                     others.push(job.tenant.clone());
-                    // The rest of the current round, and the part of the next one before its name.
+                    // Another tenant can be served once in the rest of this round, and once earlier
+                    // in the next round.
                     let turns = others.iter().filter(|other| **other == job.tenant).count();
                     assert!(turns <= 2, "{waiting} waits behind {others:?}");
                     assert!(others.len() <= 2 * (backlog + max), "{waiting}: {others:?}");
@@ -825,8 +832,8 @@ mod tests {
             check_waits(&names, backlog, max);
         }
 
-        /// Whatever the jobs, a claim takes as many as there are, none twice, and no tenant has two more than
-        /// another that has some left, of those of one priority.
+        /// A claim takes as many jobs as it can, and none twice. Within a priority, no tenant gets
+        /// two more jobs than a tenant that still has jobs waiting.
         #[test]
         fn a_claim_is_full_and_shared(
             jobs in prop::collection::vec((0usize..5, -1i16..2, any::<bool>()), 0..60),

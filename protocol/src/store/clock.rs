@@ -1,9 +1,9 @@
 //! The store's two clocks, and the choice of the clock by which each job is due.
 //!
 //! The *wall clock* is the time that people set and see. Jobs scheduled for a specific time use it.
-//! The *steady* clock is monotonic and unaffected by changes to the wall clock. Delays and queue
-//! order use it. It starts at the wall-clock time and advances with the machine's uptime, including
-//! time spent suspended. Only the gap between two boots is taken from the wall clock.
+//! The *monotonic* clock is unaffected by changes to the wall clock. Delays and queue order use it.
+//! It starts at the wall-clock time and advances with the machine's uptime, including time spent
+//! suspended. Only the gap between two boots is taken from the wall clock.
 //!
 //! Both clocks belong to the store, not to the nodes that send it requests.
 
@@ -15,22 +15,22 @@ use crate::job::{Due, JobState};
 use crate::limits::LAPSE_PAUSE;
 use crate::time::micros;
 
-/// The time now, in milliseconds.
+/// The current time on both clocks, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreTime {
-    /// The time of day, since the Unix epoch.
+    /// The wall-clock time since the Unix epoch.
     pub unix_ms: u64,
-    /// The steady clock, since about the Unix epoch.
+    /// The monotonic time, which counts from approximately the Unix epoch.
     pub steady_ms: u64,
 }
 
 impl StoreTime {
-    /// Both clocks at `ms`.
+    /// Returns a time with both clocks at `ms`.
     pub const fn at(ms: u64) -> Self {
         Self { unix_ms: ms, steady_ms: ms }
     }
 
-    /// What a clock shows.
+    /// Returns the time on `clock`.
     pub fn by(self, clock: ClockKind) -> u64 {
         match clock {
             ClockKind::TimeOfDay => self.unix_ms,
@@ -38,17 +38,18 @@ impl StoreTime {
         }
     }
 
-    /// A delay from now.
+    /// Returns the monotonic time `delay_ms` from now.
     pub fn after(self, delay_ms: u64) -> DueTime {
         let ms = self.steady_ms.saturating_add(delay_ms).min(NUMBER_MAX);
         DueTime { clock: ClockKind::Steady, ms }
     }
 
-    /// Returns the wall-clock completion times of the jobs that are at least `age` old, in order.
+    /// Returns the ascending ranges of wall-clock completion times that are at least `age` old.
     ///
-    /// Setting the wall clock ahead must not age the jobs that finished before, because a deletion
-    /// cannot be undone. They are judged by the clock that shows less. A time that the steady clock
-    /// has not reached was written after such a step, so the wall clock alone judges it.
+    /// A forward jump of the wall clock must not age jobs that finished before it, because deletion
+    /// is irreversible. Their age is measured by whichever clock is behind. A completion time ahead
+    /// of the monotonic clock was written after such a jump, so its age is measured by the wall
+    /// clock alone.
     pub fn ended_ago(self, age: Duration) -> impl Iterator<Item = RangeInclusive<u64>> {
         let until = |now_ms: u64| now_ms.checked_sub(micros(age) / 1_000);
         let before_step = until(self.unix_ms.min(self.steady_ms)).map(|ms| 0..=ms);
@@ -56,7 +57,8 @@ impl StoreTime {
         before_step.into_iter().chain(after_step).filter(|times| !times.is_empty())
     }
 
-    /// Like [`ended_ago`](Self::ended_ago), but from `from_ms` on, unless that is in the future.
+    /// Returns the ranges of [`ended_ago`](Self::ended_ago) from `from_ms` on. A `from_ms` in the
+    /// future is ignored.
     pub fn ended_from(
         self,
         from_ms: u64,
@@ -68,15 +70,15 @@ impl StoreTime {
             .filter(|ms| !ms.is_empty())
     }
 
-    /// When a job is due again whose node's lease has run out.
+    /// Returns when a job becomes due again after its node's lease has expired.
     pub fn after_lapse(self) -> DueTime {
         self.after(micros(LAPSE_PAUSE) / 1_000)
     }
 
-    /// The state of a new job that nobody claims, and when it is, or became, due.
+    /// Returns the initial state and due time of a new, unclaimed job.
     ///
-    /// A job that is due at once counts as due from now, also when its time of day has passed: nobody
-    /// gets ahead of older jobs by a date in the past.
+    /// A job whose start time has passed counts as due from now, so a date in the past cannot
+    /// overtake older jobs.
     pub fn first_state(self, due: Due) -> (JobState, DueTime) {
         match due {
             Due::At { unix_ms } if unix_ms > self.unix_ms => {
@@ -88,7 +90,7 @@ impl StoreTime {
         }
     }
 
-    /// When a job expires that is inserted now.
+    /// Returns the expiry time of a job that is inserted now.
     pub fn expiry(self, expires: Due) -> DueTime {
         match expires {
             Due::AtOnce => self.after(0),
@@ -99,12 +101,13 @@ impl StoreTime {
         }
     }
 
-    /// How long it is until then, in milliseconds.
+    /// Returns the milliseconds until `due`, or zero if it has passed.
     pub fn until(self, due: DueTime) -> u64 {
         due.ms.saturating_sub(self.by(due.clock))
     }
 
-    /// Returns the earlier of two times, which may be on different clocks. Of equal ones it returns `a`.
+    /// Returns the earlier of two times, which may be on different clocks. Returns `a` if they are
+    /// equal.
     pub fn earlier(self, a: DueTime, b: DueTime) -> DueTime {
         std::cmp::min_by_key(a, b, |due| i128::from(due.ms) - i128::from(self.by(due.clock)))
     }
@@ -114,55 +117,55 @@ impl StoreTime {
         due.ms.saturating_add(self.unix_ms).saturating_sub(self.by(due.clock)).min(NUMBER_MAX)
     }
 
-    /// Since when a job has been due that is due now, by the steady clock.
+    /// Converts a past due time to the monotonic clock.
     pub fn due_since(self, due: DueTime) -> DueTime {
         let for_ms = self.by(due.clock).saturating_sub(due.ms);
         DueTime { clock: ClockKind::Steady, ms: self.steady_ms.saturating_sub(for_ms) }
     }
 }
 
-/// A clock of the store. The numbers are those of a database, and never change their meaning.
+/// One of the store's clocks. The discriminants are stored in databases and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum ClockKind {
-    /// The time of day.
+    /// The wall clock.
     TimeOfDay = 0,
-    /// The steady clock.
+    /// The monotonic clock.
     Steady = 1,
 }
 
 impl ClockKind {
-    /// Both.
+    /// Both clocks.
     pub const ALL: [Self; 2] = [Self::TimeOfDay, Self::Steady];
 }
 
-/// When a job is due, by which clock.
+/// A due time on a specific clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DueTime {
     /// The clock.
     pub clock: ClockKind,
-    /// What it shows then.
+    /// The time on that clock, in milliseconds.
     pub ms: u64,
 }
 
-/// What three clocks showed at one moment: by the last such record the steady clock goes on in another
-/// process, or after the machine was off.
+/// A simultaneous reading of the uptime and both store clocks. The monotonic clock resumes from the
+/// last stored reading in another process or after a reboot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockReading {
-    /// The machine and its present run; `None` where that is not known.
+    /// Identifies the machine and its current boot, if known.
     pub run: Option<String>,
-    /// How long it has been up in this run, in milliseconds.
+    /// The milliseconds since boot.
     pub uptime_ms: u64,
-    /// The time.
+    /// The wall-clock and monotonic times.
     pub time: StoreTime,
 }
 
 impl ClockReading {
-    /// The reading at this moment, given the last one on record.
+    /// Returns the current reading, given the last stored one.
     ///
-    /// Within a run of the machine the steady clock goes on by the uptime. Between two runs it goes on by
-    /// the time of day, and stands still if that has gone back: a machine that starts in 1970 and is set
-    /// later fires no delay early, and delays none by fifty years.
+    /// Within one boot, the monotonic clock advances with the uptime. Across boots it advances with
+    /// the wall clock, but never goes backwards. So if a machine boots in 1970 and is corrected
+    /// later, no delay ends early or fifty years late.
     pub fn next(
         last: Option<&Self>,
         run: Option<String>,
@@ -199,7 +202,7 @@ mod tests {
     fn the_steady_clock_begins_as_the_time_of_day_and_goes_on_by_the_uptime() {
         let first = ClockReading::next(None, Some("r1".into()), 500, 70 * HOUR_MS);
         assert_eq!(first, reading("r1", 500, 70 * HOUR_MS, 70 * HOUR_MS));
-        // Set back by an hour, set ahead by a year: three seconds are three seconds.
+        // Three seconds pass, whether the wall clock is set back an hour or ahead a year.
         assert_eq!(next(&first, "r1", 3_500, 69 * HOUR_MS), 70 * HOUR_MS + 3_000);
         assert_eq!(next(&first, "r1", 3_500, 9_000 * HOUR_MS), 70 * HOUR_MS + 3_000);
     }
@@ -210,9 +213,9 @@ mod tests {
         assert_eq!(next(&last, "r2", 10, 72 * HOUR_MS), 73 * HOUR_MS);
         assert_eq!(next(&last, "r2", 99 * HOUR_MS, 72 * HOUR_MS), 73 * HOUR_MS);
         assert_eq!(next(&last, "r2", 10, 0), 71 * HOUR_MS);
-        // The same run by its name, and less up than before: the name misleads.
+        // The boot id matches but the uptime has decreased, so this counts as a new boot.
         assert_eq!(next(&last, "r1", 10, 72 * HOUR_MS), 73 * HOUR_MS);
-        // Nothing is known of either run.
+        // Neither boot id is known.
         let unnamed = ClockReading { run: None, ..last };
         let next = ClockReading::next(Some(&unnamed), None, 95 * HOUR_MS, 72 * HOUR_MS);
         assert_eq!(next.time.steady_ms, 73 * HOUR_MS);

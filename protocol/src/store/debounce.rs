@@ -15,9 +15,9 @@
 //! | A job arrives otherwise. | The job begins a burst. |
 //! | The front leader [waits for a retry](yields), and a burst is behind it. | The bursts merge under the newer leader. |
 //! | A leader finishes. | Its burst gets its outcome, and the burst behind moves to the front. |
-//! | A leader reaches the front. | It replaces the older dead leaders of its key. They stay dead, but a [replay](super::Replay) can no longer run their arguments. |
-//! | A finished leader is replayed. | So are the jobs that have its outcome. They join its new burst. |
-//! | A replaced job is replayed after its replacement has succeeded. | It gets that result, so that its dependants can be replayed. |
+//! | A leader reaches the front. | It replaces the older dead leaders of its key. They stay dead, but a [manual retry](super::Replay) can no longer run their arguments. |
+//! | A finished leader is manually retried. | The jobs that share its outcome are retried too, and join its new burst. |
+//! | A replaced job is manually retried after its replacement has succeeded. | It gets that result, so that its dependants can be retried. |
 //!
 //! A job that gets its leader's outcome also gets its completion time. A store therefore finds a
 //! finished burst through its index of finished jobs.
@@ -112,7 +112,7 @@ pub enum DebounceError {
     },
 }
 
-/// Where the leader of a burst stands.
+/// The status of a burst's leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Leader {
     /// The state of the job.
@@ -126,8 +126,9 @@ pub struct Leader {
 impl Leader {
     /// Returns `true` if a job that arrives at `steady_ms` replaces this one.
     ///
-    /// A claimed job loses its claim, so its node can no longer start it. Past the deadline it keeps
-    /// the claim, because a steady stream of jobs could otherwise revoke every claim in time.
+    /// A replaced job loses its claim, so its node can no longer start it. Past its deadline, a
+    /// claimed job is not replaced, because a constant stream of jobs could otherwise revoke every
+    /// claim before it starts.
     pub fn is_replaceable(&self, steady_ms: u64) -> bool {
         match self.state {
             JobState::Claimed => self.deadline_ms.is_none_or(|deadline| steady_ms < deadline),
@@ -135,10 +136,11 @@ impl Leader {
         }
     }
 
-    /// Returns the deadline of the job that replaces this one and has the deadline `own_ms`.
+    /// Returns the effective deadline of a job that replaces this one, given that job's own
+    /// deadline `own_ms`.
     ///
-    /// A job that has run has met its deadline. Passing it on would rerun a failing handler at every
-    /// enqueue, without a quiet period.
+    /// A job that has run has already met its deadline. Inheriting that deadline would rerun a
+    /// failing handler at every enqueue, without a quiet period.
     pub fn deadline_of_successor(&self, own_ms: Option<u64>) -> Option<u64> {
         self.deadline_ms.filter(|_| !self.has_run).into_iter().chain(own_ms).min()
     }

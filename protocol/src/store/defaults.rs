@@ -1,4 +1,4 @@
-//! The queue and attempts that a job takes from its handler if it names none.
+//! The default queue and attempt limit that a job inherits from its handler.
 //!
 //! A program without a node cannot know a handler's options, so each node records them in the store
 //! when it [registers](super::Register), and the store applies them at the [insert](super::Insert):

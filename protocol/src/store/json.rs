@@ -14,7 +14,8 @@ use crate::store::requests::Counts;
 use crate::store::steps::StepRecord;
 use crate::time::micros;
 
-/// The options at the top level were released there. New ones appear only in `options`.
+/// The JSON form of a job. The top-level options remain for compatibility. New options appear only
+/// in `options`.
 #[derive(Serialize)]
 struct Record<'a> {
     #[serde(flatten)]
@@ -48,7 +49,8 @@ struct Record<'a> {
 }
 
 impl JobDetails {
-    /// Returns the JSON form. Unless the record `has_all_options`, it omits the keys that could be wrong.
+    /// Returns the JSON form. If `has_all_options` is false, keys whose values could be wrong are
+    /// omitted.
     pub(crate) fn json(&self, has_all_options: bool) -> impl Serialize {
         let options = &self.options;
         Record {
@@ -103,8 +105,8 @@ impl Serialize for StepRecord {
     }
 }
 
-/// JSON as it stands in the store, but for breaks of lines, which are between its values alone. What somebody
-/// else has written there may be none.
+/// Returns stored JSON on a single line. This is lossless, because raw line breaks occur only
+/// between tokens. Returns `None` if another program has stored invalid JSON.
 fn in_a_line(json: &str) -> Option<Box<RawValue>> {
     RawValue::from_string(json.replace(['\n', '\r'], " ")).ok()
 }

@@ -1,4 +1,4 @@
-//! What a job can learn about its ancestors, and what follows for its compensations.
+//! Reads a job's ancestry, and checks its compensations against it.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use super::mailbox::MailRecord;
 use super::requests::Request;
 use crate::id::JobId;
 
-/// Reads the place of a job in its family.
+/// Reads a job's parent and serial keys.
 #[derive(Clone, Debug)]
 pub struct ReadKin {
     /// The job.
@@ -15,7 +15,7 @@ pub struct ReadKin {
 }
 
 impl Request for ReadKin {
-    /// The default, if the job is unknown.
+    /// The ancestry, or the default value if the job is unknown.
     type Response = Kin;
 }
 
@@ -26,22 +26,22 @@ pub struct Kin {
     pub parent: Option<JobId>,
     /// Whether the job is an attached child of that parent.
     pub is_attached: bool,
-    /// Whether the job has been cancelled, and has not succeeded all the same.
+    /// Whether the job was cancelled and has not succeeded.
     pub is_cancelled: bool,
     /// Whether the job is running, although an ancestor is being compensated.
     pub is_undone: bool,
     /// The tenant and the serial key of the job, until it has finished.
     pub key: Option<(String, String)>,
-    /// The serial keys of its registered compensations, oldest first.
+    /// The serial keys of the job's registered compensations, oldest first.
     pub undo_keys: Vec<String>,
 }
 
-/// Returns the other key that a new compensation with this `tenant` and `key` could block for as long
-/// as an ancestor lives. `line` lists the flow, and then its ancestors.
+/// Returns another serial key that a new compensation with this `tenant` and `key` could block
+/// until an ancestor finishes. `line` lists the flow, and then its ancestors.
 ///
-/// A compensation with the key of an ancestor runs after that ancestor has finished. The holds and the
-/// earlier compensations below the ancestor wait with it, so the ancestor would deadlock if it awaited
-/// a job with one of their keys.
+/// A compensation with an ancestor's key runs only after that ancestor has finished. Until then,
+/// the holds and earlier compensations below the ancestor keep their keys blocked. The ancestor
+/// would deadlock if it awaited a job with one of those keys.
 pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a str> {
     let has_key = |it: &Kin| it.key.as_ref().is_some_and(|it| it.0 == tenant && it.1 == key);
     let below = &line[..line.iter().position(has_key)?];
@@ -49,8 +49,8 @@ pub fn blocked_key<'a>(line: &'a [Kin], tenant: &str, key: &str) -> Option<&'a s
     keys.map(String::as_str).find(|other| *other != key)
 }
 
-/// Searches below a flow for a compensation with the key of one of the flow's ancestors. A new
-/// compensation of the flow would wait for that one, and [block](blocked_key) its own key meanwhile.
+/// Searches a flow's descendants for a compensation that uses an ancestor's serial key. A new
+/// compensation of the flow would wait for it, and [block](blocked_key) its own key meanwhile.
 #[derive(Debug)]
 pub struct Descent {
     /// The tenants and keys to look for.
@@ -68,10 +68,12 @@ enum Relation {
 }
 
 impl Descent {
-    /// Begins the search for a new compensation of `flow` with `key`. `line` lists the flow and then its
-    /// ancestors, and includes that compensation if it `is_stored`.
+    /// Starts the search before or after `flow` registers a compensation with `key`. `line` lists
+    /// the flow and then its ancestors. `is_stored` is whether `line` already includes the
+    /// compensation.
     pub fn new(flow: JobId, line: &[Kin], key: &str, is_stored: bool) -> Self {
-        // If the line had a second key before, descendants could not register the ancestor's.
+        // If `line` already had a second key, no descendant was allowed to register the ancestor's
+        // key.
         let was_allowed = |it: &(String, String)| {
             blocked_key(line, &it.0, &it.1).is_none_or(|second| is_stored && second == key)
         };
@@ -86,8 +88,9 @@ impl Descent {
         self.jobs.front().map(|it| it.0)
     }
 
-    /// Visits that job, and returns the ancestor's key if it is found there. `mail` must be read after
-    /// `kin`, so that it shows a compensation that is enqueued in between.
+    /// Visits the [next job](Self::next_job), and returns the ancestor's key if the job uses it for
+    /// a compensation. `mail` must be read after `kin`, so that a compensation enqueued in between
+    /// is not missed.
     pub fn visit(&mut self, kin: &Kin, mail: &[MailRecord]) -> Option<String> {
         let found = match self.jobs.pop_front()?.1 {
             Relation::Flow => None,
@@ -113,10 +116,10 @@ impl Descent {
     }
 }
 
-/// The decision of [`must_be_undone`], or what has to be read first.
+/// The decision of [`must_be_undone`], or the data that it still needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UndoCheck {
-    /// The [`Kin`] of this job has to be added to the line.
+    /// The caller has to append this job's [`Kin`] to `line`.
     NeedsKin(JobId),
     /// The decision depends on whether the job has compensations.
     NeedsCompensations,
@@ -130,7 +133,7 @@ pub enum UndoCheck {
 /// `line` lists the job and then its ancestors, as far as this function has requested them.
 pub fn must_be_undone(job: JobId, line: &[Kin], has_compensations: Option<bool>) -> UndoCheck {
     let Some((own, ancestors)) = line.split_first() else { return UndoCheck::NeedsKin(job) };
-    // The job's own mark outlasts a deleted ancestor.
+    // The job's own flag remains even if the cancelled ancestor was deleted.
     if own.is_undone || ancestors.iter().any(|it| it.is_cancelled) {
         return has_compensations.map_or(UndoCheck::NeedsCompensations, UndoCheck::Decided);
     }

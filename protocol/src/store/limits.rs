@@ -6,11 +6,11 @@ pub use crate::limits::HALT_DELAY;
 
 use crate::limits::JOBS_AHEAD_MAX;
 
-/// The default number of node crashes, each while the job ran alone, after which a job is marked
-/// dead. One or two can be coincidence; after three, the job is the likely cause.
+/// The default number of node crashes after which a job is marked dead. A crash counts only if the
+/// job ran alone. One or two can be coincidence; after three, the job is the likely cause.
 pub const CRASH_BUDGET: u32 = 3;
 
-/// The default number of lease expiries during its runs after which a job is marked dead. This
+/// The default number of lease expiries that may interrupt a job before it is marked dead. This
 /// allows for a laptop that is suspended every night for months. It also bounds a job that kills
 /// its process when the crash cannot be detected.
 pub const LAPSE_BUDGET: u32 = 100;
@@ -19,16 +19,17 @@ pub const LAPSE_BUDGET: u32 = 100;
 /// times the default capacity of the deque.
 pub const CLAIM_MAX: usize = 1_024;
 
-/// The maximum number of waiting tenants that a poll lists, at one index lookup each. A node
-/// assumes that a full list omits a tenant without jobs in its deque.
+/// The maximum number of waiting tenants that a poll lists, at one index lookup each. If the list
+/// is full, the node assumes that some unlisted tenant has no job in the node's deque.
 pub const LISTED_TENANTS_MAX: usize = 8;
 
 /// The maximum number of late tenants that one search of a handler's jobs skips, at one index
-/// lookup each. It serves those that follow, so a million new tenants cannot stall a claim.
+/// lookup each. Further late tenants are served, so a million new tenants cannot stall a claim.
 pub const LATE_TENANTS_MAX: usize = 256;
 
-/// A large claim skips this many late tenants per job instead. New tenants can then keep a round open
-/// only if they arrive that many times faster than they are served.
+/// The number of late tenants that a claim skips per job, if the total exceeds
+/// [`LATE_TENANTS_MAX`]. New tenants can then keep a round open only if they arrive this many times
+/// faster than they are served.
 pub const LATE_PER_JOB: usize = 16;
 
 /// The maximum number of scheduled and failed jobs that one claim moves to the queued state,
@@ -55,22 +56,23 @@ pub const PARK_MAX: usize = 4 * CLAIM_MAX;
 /// The maximum number of parked jobs that one claim queues again. No claim could take more.
 pub const UNPARK_MAX: usize = CLAIM_MAX;
 
-/// The maximum number of a key's parked jobs that one claim passes over because their tenants are at a limit.
+/// The maximum number of a key's parked jobs that one claim skips because their tenants are at a
+/// limit.
 pub const PASS_OVER_MAX: usize = 256;
 
-/// The number of limit keys that a claim unparks jobs of, in addition to one per requested job.
+/// A claim unparks jobs for one limit key per requested job, plus this many keys.
 pub const WAKES_EXTRA: usize = 16;
 
 /// The time after which a limit key is checked again if its unparked jobs have not been claimed, for
 /// example because they were cancelled.
 pub const WAKE_FALLBACK_MS: u64 = 1_000;
 
-/// A fast rate wakes nodes only for this many microseconds' worth of tokens, so that they do not
-/// claim once per token.
+/// A fast rate limit accumulates tokens for this many microseconds before it wakes nodes, so that
+/// they do not claim once per token.
 pub const TOKEN_BATCH_US: u64 = 25_000;
 
-/// A claim looks for earlier jobs in other lanes only at a gate with at most this much room. With more,
-/// their nodes get places without its help.
+/// A claim looks for rivals only at gates with at most this many free permits. With more, the
+/// rivals' nodes get permits anyway.
 pub const RIVALS_MAX: usize = 64;
 
 /// The maximum number of full token buckets that one claim deletes. Each claimed job creates at most
@@ -85,30 +87,30 @@ pub const LIST_MAX: usize = 1_000;
 /// takes some tens of milliseconds, during which a lease operation may have to wait.
 pub const LIST_LOOK_MAX: u64 = 20_000;
 
-/// The maximum number of index entries that one step of a search reads, which takes about 10 ms.
+/// The maximum number of index entries that one scan request reads, which takes about 10 ms.
 pub const SCAN_ROWS_MAX: u64 = 2_000;
 
-/// The amount of errors and arguments after which a step of a search ends, which takes about as
-/// long to search as its entries take to read.
+/// The maximum bytes of errors and arguments that one scan request searches. This takes about as
+/// long as reading [`SCAN_ROWS_MAX`] entries.
 pub const SCAN_BYTES_MAX: u64 = 1 << 20;
 
-/// The time after which SQLite ends a step of a search. Its reads hold up all other requests, and
-/// rows that are not cached take many times as long as others.
+/// The time after which SQLite ends a scan request. A scan blocks all other requests, and uncached
+/// rows take many times longer to read.
 pub const SCAN_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// The time after which a search begins no further step, so that it answers within 200 ms.
+/// The time after which a search sends no further scan request, so that it answers within 200 ms.
 pub const SEARCH_TIME_MAX: Duration = Duration::from_millis(150);
 
-/// The length of the arguments that a search returns, which fills a line of a list.
+/// The maximum length of the arguments preview in a search result. It fills one line of a list.
 pub const PREVIEW_BYTES_MAX: usize = 200;
 
 /// The maximum number of groups of errors in an answer. With the longest errors, they are 400 KiB.
 pub const ERROR_GROUPS_MAX: usize = 100;
 
-/// The maximum number of jobs that one step of a bulk action changes, which takes about 10 ms.
+/// The maximum number of jobs that one batch of a bulk action changes, which takes about 10 ms.
 pub const BULK_STEP_MAX: usize = 200;
 
-/// The minimum pause between two steps of a bulk action.
+/// The minimum pause between two batches of a bulk action.
 pub const BULK_PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The time after which one call of a bulk action returns, so that its caller can show progress.
@@ -131,30 +133,31 @@ pub const RESIDENCY: Duration = Duration::from_millis(100);
 /// limit reaches even a busy flow.
 pub const RESIDENT_RUN_MAX: Duration = Duration::from_secs(10);
 
-/// How long a resident flow waits for the hint of new children before it polls for them. This is less
-/// than [`RESIDENCY`], so that the wait is stored before the flow is suspended.
+/// How long a resident flow waits for a notice about its new children before it polls them. This is
+/// less than [`RESIDENCY`], so that the wait is stored before the flow is suspended.
 pub const FIRST_POLL_DELAY: Duration = Duration::from_millis(80);
 
-/// The size of the steps that a node keeps of suspended flows. It holds two of the largest flows, or some
-/// hundred long ones.
+/// The size of a node's cache of suspended flows' steps. It holds two of the largest flows, or a
+/// few hundred long ones.
 pub const FLOW_CACHE_BYTES_MAX: usize = 20 << 20;
 
-/// A node keeps no flow with fewer steps. Reading those costs little, and they would displace long ones.
+/// The minimum number of steps of a cached flow. Shorter flows are cheap to read, and would evict
+/// long ones.
 pub const CACHED_STEPS_MIN: usize = 8;
 
-/// How long a node keeps an unused flow, for each of its steps. Reading expired flows again therefore costs
-/// at most two steps per flow and minute, however long they are.
+/// How long an unused flow stays cached, per step of the flow. Rereading evicted flows therefore
+/// costs at most two steps per flow per minute, however long they are.
 pub const CACHED_MS_PER_STEP: u64 = 30_000;
 
 /// The maximum number of flows that wait in a node's memory, for each of its slots.
 pub const RESIDENTS_PER_SLOT: usize = 8;
 
-/// How long a suspension is put off if a combinator may hide a branch that awaits something outside a
-/// step. Most wide joins have no such branch.
+/// How long suspension is delayed when a combinator may be hiding a branch that awaits something
+/// outside a step. Most wide joins have no such branch.
 pub const HIDDEN_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a suspension is put off for a branch that awaits something outside a step. There has to be
-/// a bound, because the branch may itself wait for the code after the sleep.
+/// How long suspension is delayed for a branch that awaits something outside a step. The delay must
+/// be bounded, because the branch may itself be waiting for the code after the sleep.
 pub const SUSPEND_GRACE: Duration = Duration::from_secs(30);
 
 /// The maximum size of the results of one job's steps together, as JSON. It equals the largest page
@@ -173,38 +176,41 @@ pub const UNREAD_SIGNALS_MAX: usize = STEPS_MAX;
 /// The maximum number of children of one job. One transaction cancels them, in about a second.
 pub const CHILDREN_MAX: usize = 10_000;
 
-/// The maximum size of the arguments of the children of one step, which is a quarter of what may wait
-/// for a commit.
+/// The maximum total size of the arguments of one step's children. It is a quarter of the commit
+/// queue's capacity.
 pub const CHILDREN_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum number of entries of a mailbox that an operator is shown.
 pub const LISTED_MAIL_MAX: usize = 100;
 
-/// The entries of a mailbox that a trace covers: all children, and the signals and compensations of a run.
+/// The maximum number of mailbox entries in a trace. It covers all children, and the signals and
+/// compensations of one run.
 pub const TRACED_MAIL_MAX: usize = CHILDREN_MAX + 4 * STEPS_MAX;
 
-/// The descendants that a trace checks before it offers a rewind. Each costs a few lookups per refresh.
+/// The maximum number of descendants that a trace checks before it offers a rewind. Each costs a
+/// few lookups per refresh.
 pub const TRACED_DESCENDANTS_MAX: usize = 2_000;
 
-/// The children on one page of a trace, which fit on a screen.
+/// The number of children on one page of a trace. They fit on one screen.
 pub const TRACED_CHILDREN_MAX: usize = 20;
 
 /// How often a wait is polled while concurrent steps keep its job from being suspended.
 pub const WAIT_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// The snooze of a wait without a timeout. A snoozed job needs some due time, and then waits again.
+/// The snooze duration of a wait without a timeout. Every snoozed job needs a due time, and this
+/// one simply resumes waiting afterwards.
 pub const WAIT_SNOOZE: Duration = Duration::from_secs(365 * 86_400);
 
-/// The characters that the errors of children share in the answer of one wait.
+/// The total number of characters for all children's errors in the result of one wait.
 pub const CHILD_ERRORS_CHARS: usize = 32_768;
 
-/// The characters of its error that each child keeps, however many children there are.
+/// The minimum length to which a child's error is truncated, however many children there are.
 pub const CHILD_ERROR_CHARS_MIN: usize = 256;
 
 /// The size at which a batch of parcels is full. It delays other requests no more than one large job.
 pub const SWAP_BYTES: usize = 1 << 20;
 
-/// What a parcel counts for besides its payload, so that a batch has at most 1,024.
+/// The size added to each parcel's payload, so that a batch has at most 1,024 parcels.
 pub const STORED_PARCEL_OVERHEAD: usize = 1 << 10;
 
 /// The age at which a sender takes its parcel back. A live receiver has polled at least twice by then.
@@ -213,7 +219,7 @@ pub const PARCEL_RETURN_MS: u64 = 3_000;
 /// The age at which any node deletes a parcel, because both its sender and its receiver are gone.
 pub const PARCEL_KEPT_MS: u64 = 60_000;
 
-/// The notices of mail that the in-memory table keeps until they are taken. They are only hints.
+/// The maximum number of mail notices that the in-memory table buffers. Notices are best-effort.
 pub const MAIL_NOTICES_MAX: usize = 256;
 
 /// A suspended flow is due at most this long after its next sleep ends. The time covers slow commits.
@@ -222,32 +228,39 @@ pub const SUSPENSION_LAG_MAX_MS: u64 = 30_000;
 /// A failed job is halted if it is due in more than this time.
 pub const HALT_HORIZON: Duration = Duration::from_secs(1_000 * 365 * 86_400);
 
-/// How long nodes pass on a job that they cannot decode. It outlasts a typical rolling deployment.
+/// How long nodes keep passing an undecodable job to other nodes. It outlasts a typical rolling
+/// deployment.
 pub const UNDECODABLE_PATIENCE: Duration = Duration::from_secs(15 * 60);
 
-/// The same for a job that blocks a serial key meanwhile. It is enough to visit a dozen nodes.
+/// Replaces [`UNDECODABLE_PATIENCE`] for a job that blocks a serial key. It is enough to try a
+/// dozen nodes.
 pub const UNDECODABLE_SERIAL_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The same for a signal from the time when one that decodes, probably its correction, waits behind it.
+/// Replaces [`UNDECODABLE_PATIENCE`] for an undecodable signal, starting when a decodable signal is
+/// queued behind it. That signal is probably a correction.
 pub const UNDECODABLE_SIGNAL_PATIENCE: Duration = Duration::from_secs(2);
 
-/// The number of unread signals that are searched for such a correction. Their payloads have at most 1 MiB.
+/// The number of unread signals that are searched for a correction of an undecodable one. Their
+/// payloads total at most 1 MiB.
 pub const CHECKED_SIGNALS_MAX: usize = 16;
 
 /// The number of ancestors whose serial keys a compensation is checked against. Each costs a read.
 pub const CHECKED_ANCESTORS_MAX: usize = 16;
 
-/// How often an attempt asks a failing store whether its job is a child, if JSON changes its result.
-/// It holds its slot meanwhile, so it gives up after about 30 s.
+/// The maximum number of attempts to read whether a job is a child, which matters if its result
+/// does not round-trip through JSON. The job holds its slot meanwhile, so it gives up on a failing
+/// store after about 30 s.
 pub const RESULT_CHECKS_MAX: usize = 60;
 
-/// The backoff between those checks.
+/// The backoff between the attempts of [`RESULT_CHECKS_MAX`].
 pub const RESULT_CHECK_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The number of jobs below a flow that its compensation is checked against. Each costs two reads.
+/// The number of a flow's descendants that its compensation is checked against. Each costs two
+/// reads.
 pub const CHECKED_DESCENDANTS_MAX: usize = 100;
 
-/// The maximum number of jobs in one call of a batch handler, which is what one claim can bring.
+/// The maximum number of jobs in one call of a batch handler. It equals the size of the largest
+/// claim.
 pub const CHUNK_JOBS_MAX: usize = CLAIM_MAX;
 
 /// The maximum size of the arguments in one chunk, or of the followers in one turn. This is one commit.
@@ -256,8 +269,8 @@ pub const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// The longest wait for a chunk to fill. Its jobs are claimed meanwhile, and cannot be stolen.
 pub const CHUNK_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The number of jobs in a node's filling chunks at which the oldest is closed early. Each 16 KiB of
-/// arguments counts as a job, so they take at most 64 MiB.
+/// The number of jobs in a node's chunk buffers at which the oldest chunk is closed early. Each 16
+/// KiB of arguments counts as a job, so the buffers take at most 64 MiB.
 pub const GATHERED_MAX: usize = 4 * CHUNK_JOBS_MAX;
 
 /// The maximum number of messages that an actor commits together. More would save little per message.
@@ -266,7 +279,8 @@ pub const TURN_MESSAGES_MAX: usize = 256;
 /// The time after which a turn begins no further message, which bounds the delay of the first reply.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// The time after which a follower is dropped, so that the messages before it commit. It then leads a turn.
+/// The time after which a follower's handler is dropped, so that the earlier messages can commit.
+/// That follower then leads the next turn.
 pub const FOLLOWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum size of an actor's state as JSON. Each message decodes it, and each commit writes it.
@@ -275,18 +289,20 @@ pub const STATE_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of an actor's timers, which are stored with its state.
 pub const TIMERS_MAX: usize = 64;
 
-/// The maximum number of timers that a turn reads. Version 0.1.2 left its voided timers in the store.
+/// The maximum number of timers that a turn reads. It exceeds [`TIMERS_MAX`] because version 0.1.2
+/// left obsolete timers in the store.
 pub const LISTED_TIMERS_MAX: usize = 16 * TIMERS_MAX;
 
 /// The most waiting messages that are listed for an actor. They fill one screen, and each costs a lookup.
 pub const LISTED_MESSAGES_MAX: usize = 20;
 
-/// How far an enqueuer's clock may be ahead before a search by interval can miss jobs. Such a search also reads
-/// the jobs of this much time after its interval.
+/// How far an enqueuer's clock may be ahead before a search by time interval can miss jobs. Such a
+/// search reads this far past the end of its interval.
 pub const ACCEPTANCE_SKEW_MAX_MS: u64 = 10_000;
 
-/// The time after which a due timer is claimed again, if earlier messages were in its way. The turn that
-/// finishes them fires it, so this only covers a message that ends otherwise.
+/// The delay before a due timer is claimed again, if earlier messages blocked it. Normally the turn
+/// that finishes those messages fires the timer, so this matters only if a message finishes outside
+/// a turn.
 pub const TIMER_RECHECK: Duration = Duration::from_secs(1);
 
 /// How long a finished message is safe from retention, so that a repeated call is not applied again. It
@@ -296,7 +312,7 @@ pub const MESSAGE_KEPT: Duration = Duration::from_secs(600);
 /// The maximum number of actors that a node keeps in memory. Small ones then take about 6 MB.
 pub const CACHED_STATES_MAX: usize = 24_000;
 
-/// The size of their states at which a node evicts actors sooner.
+/// The total size of cached actor states at which a node starts evicting actors early.
 pub const CACHED_BYTES_MAX: usize = 64 << 20;
 
 /// An actor is evicted after one to about two of these periods without a message.
@@ -308,10 +324,12 @@ pub const UNREADABLE_STATE_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of old jobs that one request deletes, which takes a few milliseconds.
 pub const PRUNE_MAX: usize = 512;
 
-/// The size of a pruning step for which all other writers have to wait. It takes about as long as a commit.
+/// The size of a pruning batch in a store where it blocks all other writers. It takes about as long
+/// as a commit.
 pub const PRUNE_SMALL: usize = 64;
 
-/// How long a round of pruning may use such steps. Full steps delete the rest, at less cost per job.
+/// How long a round of pruning uses batches of [`PRUNE_SMALL`]. Full batches delete the rest, at a
+/// lower cost per job.
 pub const PRUNE_SMALL_FOR: Duration = Duration::from_secs(20);
 
 /// The maximum number of jobs in one page of prerequisites. Each result can be up to 1 MiB, though
@@ -324,7 +342,7 @@ pub const LISTED_PREREQUISITES_MAX: usize = 100;
 /// The interval between checks for old jobs, once all old jobs have been deleted.
 pub const PRUNE_EVERY: Duration = Duration::from_secs(60);
 
-/// The minimum pause between two pruning steps.
+/// The minimum pause between two pruning batches.
 pub const PRUNE_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// The minimum retention period. A caller on another node needs time to read the outcome from the
@@ -338,13 +356,14 @@ pub const RETENTION_RULES_MAX: usize = 768;
 /// with a shorter period the chance to delete jobs.
 pub const DECLARATION_KEPT: Duration = Duration::from_secs(300);
 
-/// The swaps that a change of retention rules may lose. Each loss is another node's success.
+/// The maximum number of compare-and-swap attempts to change the retention rules. Each conflict
+/// means that another node has succeeded.
 pub const RETENTION_TRIES_MAX: usize = 256;
 
 /// How long the row of a departed node is kept at least. Its generation fences a process that was only frozen.
 pub const DEPARTED_KEPT: Duration = Duration::from_secs(7 * 86_400);
 
-/// The number of jobs that one step of a sweep reads. Reading is much cheaper than deleting.
+/// The number of jobs that one request of a sweep reads. Reading is much cheaper than deleting.
 pub const SWEEP_MAX: usize = 4 * PRUNE_MAX;
 
 /// The maximum size of the log that is stored with a failed attempt, which is twice that of its error.

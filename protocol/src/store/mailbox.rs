@@ -6,14 +6,14 @@
 //! - Only the job's owner answers a wait, by *polling* it with a fenced write. That write takes the
 //!   source that was ready [first](first_ready), or else stores the timeout. Nothing else reads a signal,
 //!   so a wait that the handler no longer reaches consumes none.
-//! - A snoozed job becomes due when a wait that its last attempt polled has a ready source. Stores
-//!   check this when an entry arrives and when the job snoozes, so no arrival is missed. A
-//!   [quiet](super::resume) wait needs no such poll.
+//! - A snoozed job becomes due when a source is ready for one of the waits polled by its last
+//!   attempt. Stores check this when an entry arrives and when the job snoozes, so no arrival is
+//!   missed. A [quiet](super::resume) wait counts even without such a poll.
 //! - A child's outcome is copied to its entry, so the child can be deleted at any time. Retrying the
 //!   child makes the entry pending again.
-//! - A signal that is unread when its job finishes is *undelivered*, and its repeat counts as new. If
-//!   the repeat reaches another job, the first entry is deleted.
-//! - The end of a job decides about its children and compensations, by [`Parting`].
+//! - A signal that is unread when its job finishes is *undelivered*, and sending it again counts as
+//!   a new signal. If it then reaches another job, the first entry is deleted.
+//! - When a job finishes, a [`Parting`] is applied to its children and compensations.
 //!
 //! A mailbox is deleted with its job.
 
@@ -37,8 +37,8 @@ pub const TIMED_OUT: &str = "null";
 pub struct Source(pub String);
 
 impl Source {
-    /// The source of the attached children of discarded steps. With the name of a step after it, it is
-    /// that of the descendants which the step's deleted children have handed over.
+    /// The source for the attached children of discarded steps. `adopted STEP` is the source for
+    /// the descendants handed over by that step's deleted children.
     pub const ADOPTED: &str = "adopted";
 
     /// Returns the source to which a deleted child of this source hands its own children.
@@ -58,7 +58,7 @@ impl Source {
         Self(format!("signal {name}"))
     }
 
-    /// Returns the source of the jobs that `step` has tied to its own job.
+    /// Returns the source for the children or the compensation of `step`.
     pub fn of_step(step: &str, tie: Tie) -> Self {
         Self(format!("{} {step}", if tie == Tie::Undo { "undo" } else { "children" }))
     }
@@ -90,24 +90,25 @@ impl fmt::Display for Source {
     }
 }
 
-/// How the jobs of a step are tied to the job that stores it. They have no unique key, debounce key or
-/// prerequisites.
+/// The relation of a step's jobs to their parent flow. These jobs have no unique key, debounce key
+/// or prerequisites.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tie {
-    /// They are inserted with the step, and are cancelled with their parent.
+    /// The jobs are inserted with the step, and are cancelled with their parent.
     #[default]
     Attached,
-    /// They are inserted with the step, and outlive their parent.
+    /// The jobs are inserted with the step, and outlive their parent.
     Detached,
     /// The step has one job, which is inserted if the parent dies or is cancelled.
     Undo,
 }
 
-/// What the end of a job does to the jobs that are tied to it.
+/// The action applied to a job's children and compensations when the job finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parting {
-    /// Children go on, and compensations are dropped. A dead job can be retried, and finds its children.
+    /// Children keep running, and compensations are dropped. A dead job that is retried still has
+    /// its children.
     Leave,
     /// Attached descendants are cancelled, and then the compensations run, as a [`chain`]. See
     /// [`unwinding`](super::unwinding).
@@ -115,8 +116,8 @@ pub enum Parting {
 }
 
 impl Parting {
-    /// Decides for a job that has finished in `state`. A dead one `is_abandoned` if it was cancelled while
-    /// it ran, or has compensations.
+    /// Returns the action for a job that has finished in `state`. `is_abandoned` means that the job
+    /// was cancelled while it ran, or has compensations.
     pub fn of(state: JobState, is_abandoned: bool) -> Self {
         match state {
             JobState::Cancelled => Self::Unwind,
@@ -128,8 +129,9 @@ impl Parting {
 
 /// Returns the jobs to insert for `compensations`, which are in the order of their steps.
 ///
-/// The last one runs first, after the children that are still `running`. Each further one waits for the
-/// end of the one before, so a compensation that dies does not block the others.
+/// The last compensation runs first, after the children that are still `running`. Each further one
+/// waits until the previous one has finished with any outcome, so a dead compensation does not
+/// block the others.
 pub fn chain(mut compensations: Vec<NewJob>, running: &[JobId], now_ms: u64) -> Vec<NewJob> {
     compensations.reverse();
     let mut before = running.to_vec();
@@ -143,8 +145,8 @@ pub fn chain(mut compensations: Vec<NewJob>, running: &[JobId], now_ms: u64) -> 
     compensations
 }
 
-/// Returns the source that answers a wait, given when each became ready. It is the earliest that met
-/// the deadline, and among equals the first in the list.
+/// Returns the source that answers a wait: the one that became ready first, at or before the
+/// deadline. If several did so at once, the first in the list wins.
 pub fn first_ready<S>(
     sources: impl IntoIterator<Item = (S, Option<u64>)>,
     deadline_ms: Option<u64>,
@@ -165,7 +167,7 @@ pub struct Arrival<'a> {
 }
 
 impl Arrival<'_> {
-    /// Returns the JSON text of an arrival, from that of its values.
+    /// Builds the JSON text of an arrival from the JSON texts of its values.
     pub fn json(source: &Source, values: &[Arc<str>]) -> Arc<str> {
         format!(r#"{{"source":{},"values":[{}]}}"#, quoted(&source.0), values.join(",")).into()
     }
@@ -176,8 +178,9 @@ impl Arrival<'_> {
     }
 }
 
-/// Returns the values that answer a wait, given the `count` payloads of its ready source, or `None` if
-/// they exceed `room`. The errors of children are shortened instead of counted.
+/// Returns the values that answer a wait, given the `count` payloads of its ready source. Returns
+/// `None` if they exceed `room` bytes. Children's errors are truncated, and do not count towards
+/// `room`.
 ///
 /// # Errors
 /// Returns the first error among `payloads`.
@@ -202,7 +205,8 @@ pub fn answer_values<E>(
     Ok(Some(values))
 }
 
-/// Cuts the error of an outcome, if it has one of more than `chars` characters.
+/// Truncates an outcome's error to `chars` characters. Returns `None` if there is nothing to
+/// truncate.
 fn shortened(json: &str, chars: usize) -> Option<Arc<str>> {
     let mut outcome = read_outcome(json).ok()?;
     let (Recorded::Dead { error, .. } | Recorded::Interrupted { error, .. }) = &mut outcome else {
@@ -230,7 +234,7 @@ pub fn outcome_json(outcome: &Recorded) -> Arc<str> {
     })
 }
 
-/// Reads what [`outcome_json`] has written.
+/// Parses the output of [`outcome_json`].
 ///
 /// # Errors
 /// Returns an error for any other text.
@@ -287,16 +291,17 @@ pub struct PostSignal {
     pub signal: SignalName,
     /// Identifies the signal among those of its name and job, which makes the request idempotent.
     pub id: Arc<str>,
-    /// JSON text.
+    /// The payload, as JSON text.
     pub payload: Arc<str>,
-    /// The job that is inserted unclaimed to receive the signal, if the signal is not a repeat and its
-    /// [key](Receiver::Holder) has no holder. It has that key, and no debounce key or prerequisites.
+    /// A job to insert, unclaimed, as the receiver if the signal is new and no job holds the
+    /// [unique key](Receiver::Holder). The job has that key, and no debounce key or prerequisites.
     #[serde(skip)]
     pub start: Option<NewJob>,
 }
 
 impl PostSignal {
-    /// Returns the response if there is no receiver. A job to `start` must have been stored before.
+    /// Returns the response for a signal without a receiver. If `start` is set, that job must have
+    /// been stored earlier, and is reported as finished.
     pub fn without_receiver(&self) -> Posted {
         self.start.as_ref().map_or(Posted::Unknown, |job| Posted::Finished(job.spec.id))
     }
@@ -312,11 +317,11 @@ impl Request for PostSignal {
     type Response = Posted;
 }
 
-/// What a store has done with a signal.
+/// The outcome of posting a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Posted {
-    /// The signal is in the mailbox of this job. If the job has received it, the job may have finished.
+    /// The signal is in this job's mailbox. The job may already have received it and finished.
     Stored(JobId),
     /// The store has no such job.
     Unknown,

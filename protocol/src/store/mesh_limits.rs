@@ -308,7 +308,8 @@ pub enum InvalidLimit {
 
 /// Sets or removes a rule. The caller has checked the target and the limit.
 ///
-/// Jobs that are already claimed are not affected. Every later claim obeys the new rule.
+/// Running jobs are not affected. Unstarted claims that the changed rule limits are revoked, and
+/// every later claim obeys the new rule.
 #[derive(Clone, Debug)]
 pub struct SetLimit {
     /// The names that the rule applies to.
@@ -336,7 +337,7 @@ impl ListLimits {
     /// Counts all waiting jobs, which takes longer the more there are.
     pub const EXACT: Self = Self { waiting_max: None };
 
-    /// Marks `statuses` if the `waiting` jobs that were counted for them reach the maximum.
+    /// Marks `statuses` as cut short if the count of `waiting` jobs has reached the maximum.
     pub fn mark(self, statuses: &mut [LimitStatus], waiting: u64) {
         let is_cut_short = self.waiting_max.is_some_and(|max| waiting >= u64::from(max));
         for status in statuses {
@@ -346,7 +347,7 @@ impl ListLimits {
 }
 
 impl Request for ListLimits {
-    /// Ordered by target.
+    /// The rules, ordered by target.
     type Response = Vec<LimitStatus>;
 }
 

@@ -31,26 +31,26 @@ impl Request for WriteReport {
 pub struct ListNodes;
 
 impl Request for ListNodes {
-    /// By name.
+    /// The nodes, sorted by name.
     type Response = Vec<NodeStatus>;
 }
 
 /// How long a crashed node is listed. After that, it may have been replaced under another name.
 pub const CRASH_LISTED_MS: u64 = 600_000;
 
-/// Lists the nodes whose lease has ended without a shutdown, and was last renewed less than
-/// [`CRASH_LISTED_MS`] from now. The renewal lies in the future if the clock has been set back.
+/// Lists the nodes whose lease ended without a shutdown, and was last renewed within
+/// [`CRASH_LISTED_MS`] of now. The renewal can be in the future if the clock was set back.
 #[derive(Clone, Copy, Debug)]
 pub struct ListCrashed;
 
 impl Request for ListCrashed {
-    /// By name.
+    /// The nodes, sorted by name.
     type Response = Vec<NodeId>;
 }
 
 /// Deletes the nodes whose lease has ended and was last renewed at least
-/// [`DEPARTED_KEPT`](super::limits::DEPARTED_KEPT) ago, unless a job or a handler's defaults name them.
-/// If there are such nodes, it reads all jobs.
+/// [`DEPARTED_KEPT`](super::limits::DEPARTED_KEPT) ago, unless a job or a handler's defaults refer
+/// to them. If there are candidates, the request scans all jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct ForgetNodes;
 
@@ -77,7 +77,7 @@ pub struct RequestDrain {
 }
 
 impl Request for RequestDrain {
-    /// Whether the node has a lease, which may have been marked before.
+    /// Whether the node has a live lease, even one that was already marked.
     type Response = bool;
 }
 
@@ -117,10 +117,10 @@ pub struct NodeStatus {
     pub reported_ms: Option<u64>,
     /// The rates of the node's 64 busiest queues, sorted by name. Idle queues are omitted.
     pub queues: Vec<QueueRates>,
-    /// The number of nodes that it is linked to, which means that they reach each other directly. It
-    /// is `None` if the node has not reported that.
+    /// The number of nodes that this node is linked to, which means that they reach each other
+    /// directly. `None` if the node has not reported it.
     pub links: Option<u32>,
-    /// The live nodes with which it shares only the store: the first 32 by name.
+    /// The live nodes with which this node shares only the store: the first 32 by name.
     #[serde(default)]
     pub unlinked: Vec<NodeId>,
     /// The node's lease term, if it has reported.
@@ -131,14 +131,15 @@ pub struct NodeStatus {
     #[doc(hidden)]
     #[serde(skip)]
     pub exclusions: Vec<Exclusion>,
-    /// The queues in which a run has recently ended, if the node has reported them all.
+    /// The queues in which an attempt has recently finished, or `None` if the node has not reported
+    /// a complete list.
     #[doc(hidden)]
     #[serde(skip)]
     pub moving: Option<Vec<QueueName>>,
 }
 
 impl NodeStatus {
-    /// Refines the state, which so far rests only on the store, with the gossip about this node.
+    /// Refines the state read from the store with the gossip about this node.
     #[doc(hidden)]
     pub fn apply_gossip(&mut self, member: &Member) {
         if member.generation == self.generation {
@@ -200,18 +201,19 @@ pub struct QueueRates {
     pub failed: u64,
 }
 
-/// What a store reads about a lease to answer [`ListNodes`]. Times are the store's wall-clock times.
+/// The stored data of a lease, from which [`ListNodes`] builds a status. Times are on the store's
+/// wall clock.
 #[derive(Clone, Debug)]
 pub struct NodeRow<'a> {
     /// The owner of the lease.
     pub owner: Owner,
-    /// The slots that it registered.
+    /// The number of slots that the node registered.
     pub slots: u32,
     /// When the lease was registered or last renewed.
     pub renewed_ms: u64,
     /// Whether [`RequestDrain`] has marked the lease.
     pub is_drain_requested: bool,
-    /// How the node has said that the lease will end.
+    /// The way the lease will end, if the node has declared it.
     pub foretold: Option<LeaseEnd>,
     /// The time and the JSON of the lease's report.
     pub report: Option<(u64, &'a str)>,
@@ -272,8 +274,9 @@ impl NodeRow<'_> {
     }
 }
 
-/// Returns the share of a report's rates that still counts at `age`. A working node replaces its
-/// report long before the share falls below 1. After that, the node's last attempts leave the window.
+/// Returns the factor, from 1 down to 0, that scales the rates of a report of this `age`. A working
+/// node replaces its report long before the factor drops. The drop models the node's last attempts
+/// leaving the rate window.
 fn weight(age: Duration) -> f64 {
     let fading = RATE_WINDOW.saturating_sub(2 * REPORT_EVERY);
     RATE_WINDOW.saturating_sub(age).div_duration_f64(fading).min(1.0)

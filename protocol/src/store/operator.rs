@@ -14,18 +14,17 @@ use crate::progress::Progress;
 use crate::store::requests::Request;
 use crate::store::rules::Charges;
 
-/// Lists jobs, the last that was accepted first, in pages.
+/// Lists jobs in pages, most recently accepted first.
 ///
-/// Of failed, dead and cancelled jobs, and of claimed and running ones, a store finds a page without a look
-/// at others. Of all others it looks at [`LIST_LOOK_MAX`](super::limits::LIST_LOOK_MAX) jobs a request at
-/// most, those that were accepted last.
+/// Failed, dead, cancelled, claimed and running jobs are found through an index. For other states,
+/// each request scans at most [`LIST_LOOK_MAX`](super::limits::LIST_LOOK_MAX) jobs, newest first.
 #[derive(Clone, Debug, Default)]
 pub struct ListJobs {
-    /// Which jobs.
+    /// Selects the jobs to list.
     pub filter: JobFilter,
-    /// Goes on after a page: its `next`.
+    /// The `next` cursor of the previous page, or `None` for the first page.
     pub before: Option<ListPlace>,
-    /// The most jobs of the page, at least 1; at most [`LIST_MAX`](super::limits::LIST_MAX) of them count.
+    /// The page size. Must be at least 1, and is capped at [`LIST_MAX`](super::limits::LIST_MAX).
     pub max: usize,
 }
 
@@ -132,7 +131,7 @@ fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, 
     time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)).serialize(to)
 }
 
-/// Reads all that a store knows of one job.
+/// Reads the full record of one job.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadJob {
     /// The job.
@@ -162,8 +161,8 @@ pub struct JobRecord {
     /// failed, were aborted or were interrupted, oldest first. This includes attempts from before
     /// an operator retried the job.
     pub errors: Vec<AttemptError>,
-    /// The newer job of the same debounce key that has replaced this one. Once that job has finished,
-    /// it is the one whose outcome this job has, unless this job was already dead.
+    /// The newer job of the same debounce key that has replaced this one. When the newer job
+    /// finishes, this job gets its outcome, unless this job was already dead.
     pub replaced_by: Option<JobId>,
 }
 
@@ -236,13 +235,13 @@ pub struct ReadOptions {
 }
 
 impl Request for ReadOptions {
-    /// In the order of the request. The options of an unknown job are empty, and those of an
-    /// unreadable one have only its id.
+    /// One entry per job, in request order. The options of an unknown job are empty, and those of
+    /// an unreadable job have only its id.
     type Response = Vec<EnqueueOptions>;
 }
 
-/// Finds the jobs that [debounced](super::debounce) jobs have replaced, and that have or will get their
-/// outcome.
+/// Finds the replaced jobs that share, or will share, the outcome of the given
+/// [debounced](super::debounce) jobs.
 #[derive(Clone, Debug)]
 pub struct ReadBursts {
     /// The ids of the jobs.
@@ -269,21 +268,23 @@ pub struct AttemptError {
     pub error: String,
 }
 
-/// Removes jobs that ended long ago, those first that ended first. Their ids are forgotten: a job of the
-/// same id is a new one. One that another has waited for stays until that has ended. A succeeded
-/// message to an actor stays for at least [`MESSAGE_KEPT`](super::limits::MESSAGE_KEPT).
+/// Deletes old finished jobs, in order of completion. Their ids can then be reused.
+///
+/// A prerequisite is kept until its dependants have finished. A succeeded message to an actor is
+/// kept for at least [`MESSAGE_KEPT`](super::limits::MESSAGE_KEPT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {
-    /// In this state; of one that is not final nothing is removed.
+    /// The state of the jobs to delete. Nothing is deleted if the state is not final.
     pub state: JobState,
-    /// Ended at least this long ago, as [`StoreTime::ended_ago`](super::StoreTime::ended_ago) has it.
+    /// The minimum time since completion, as measured by
+    /// [`StoreTime::ended_ago`](super::StoreTime::ended_ago).
     pub age: Duration,
-    /// The most jobs to remove; at most [`PRUNE_MAX`](super::limits::PRUNE_MAX) of them count.
+    /// The maximum number of jobs to delete, capped at [`PRUNE_MAX`](super::limits::PRUNE_MAX).
     pub max: usize,
 }
 
 impl Request for Prune {
-    /// The number of jobs that were removed; fewer than were asked for when no more are there.
+    /// The number of deleted jobs. It is below the maximum if no old jobs remain.
     type Response = usize;
 }
 

@@ -15,7 +15,7 @@ use crate::job::Claim;
 pub struct Chunk {
     /// The offset after the last entry. It identifies the chunk.
     pub next: u64,
-    /// The size of the job's output up to that offset.
+    /// The size of the job's output up to the offset `next`.
     pub bytes: u64,
     /// Whether a later attempt needs the chunk: it has a reset, a step's first item or an item outside of steps.
     pub is_outline: bool,
@@ -24,7 +24,8 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Returns the least `bytes` of the chunks that the store keeps beside this one.
+    /// Returns the trim threshold: after storing this chunk, the store keeps only chunks whose
+    /// `bytes` is at least this value.
     pub fn keeps_from(&self) -> u64 {
         self.bytes.saturating_sub(OUTPUT_BYTES_MAX)
     }
@@ -72,7 +73,7 @@ impl Request for ReadOutput {
 pub enum Wanted {
     /// The chunks with entries from this offset on.
     All(u64),
-    /// Those of them that [later attempts need](Chunk::is_outline).
+    /// Like `All`, but only the chunks that [later attempts need](Chunk::is_outline).
     Outline(u64),
     /// The last chunk.
     Last,
@@ -85,7 +86,7 @@ impl Wanted {
         Some((from.min(i64::MAX.unsigned_abs()), matches!(self, Self::Outline(_))))
     }
 
-    /// Returns the page that a store with these chunks answers with.
+    /// Returns the page that this selection reads from `chunks`.
     pub fn select(self, chunks: &[Chunk]) -> Vec<Chunk> {
         let Some((from, only_outline)) = self.range() else {
             return Vec::from_iter(chunks.last().cloned());
@@ -97,7 +98,8 @@ impl Wanted {
     }
 }
 
-/// Reads the offset after the last entry of each job. It is 0 if the job has no output, and `None` if it is unknown.
+/// Reads the end offset of each job's output. The offset is 0 for a job without output, and `None`
+/// for an unknown job.
 #[derive(Clone, Debug)]
 pub struct ReadOutputEnds {
     /// The jobs.

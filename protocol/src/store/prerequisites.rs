@@ -5,18 +5,19 @@
 //! due time or immediately, whichever is later. If a prerequisite that must succeed does not, the
 //! job is cancelled, and this can cascade to its own dependants.
 //!
-//! A dependant does not wait again when a finished prerequisite is [replayed](super::Replay), unless
-//! the dependant is replayed too. A job that is not in the store counts as finished without success.
+//! A dependant does not wait again when a finished prerequisite is
+//! [manually retried](super::Replay), unless the dependant is retried too. A job that is not in the
+//! store counts as finished without success.
 //!
 //! Invariant: jobs never wait for each other in a cycle. A job waits either for an older job, by the
 //! order of their rows, or for a job that waits for no other:
 //!
 //! - A prerequisite that is not older counts as missing.
-//! - The *front* job of a serial key can be younger than a job behind it, because that one was
-//!   replayed or its transaction committed late. It keeps its place only if it has no unfinished
-//!   prerequisite. Otherwise the oldest job of the key moves to the front.
-//! - A compensation can also wait for the younger compensations of descendants. These
-//!   [pass](super::unwinding) the blocked jobs of their serial keys.
+//! - The *front* job of a serial key can be younger than a job behind it, if the older job was
+//!   manually retried or committed late. The front job keeps its position only if it has no
+//!   unfinished prerequisite. Otherwise the oldest job of the key moves to the front.
+//! - A compensation can also wait for the younger compensations of descendants, which
+//!   [overtake](super::unwinding) the blocked jobs of their serial keys.
 //! - A debounced job waits only for a leader of its key, and has no prerequisites or serial key.
 //!
 //! A job is kept beyond its retention period until all its dependants have finished, because they
@@ -28,16 +29,16 @@ use super::requests::{Inserted, JobRow, NewJob, Request};
 use crate::id::JobId;
 use crate::job::Prerequisite;
 
-/// Reads the jobs that one has waited for, or waits for, in the order in which it names them. Those that the
-/// store has no more are left out.
+/// Reads a job's prerequisites, in the order in which the job lists them. Deleted prerequisites are
+/// omitted.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadPrerequisites {
-    /// The job that waits.
+    /// The dependent job.
     pub job: JobId,
-    /// Goes on after a page: its `next`; 0 for the first.
+    /// The `next` cursor of the previous page, or 0 for the first page.
     pub from: u32,
-    /// The most jobs of the page, at least 1; at most
-    /// [`PREREQUISITES_PAGE_MAX`](super::limits::PREREQUISITES_PAGE_MAX) of them count.
+    /// The page size. Must be at least 1, and is capped at
+    /// [`PREREQUISITES_PAGE_MAX`](super::limits::PREREQUISITES_PAGE_MAX).
     pub max: usize,
 }
 
@@ -45,29 +46,29 @@ impl Request for ReadPrerequisites {
     type Response = PrerequisitePage;
 }
 
-/// Prerequisites that were read together.
+/// One page of a job's prerequisites.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrerequisitePage {
-    /// The jobs as they are now.
+    /// The current status of each prerequisite.
     pub jobs: Vec<JobRow>,
-    /// Where the next page begins, after a full one.
+    /// The cursor for the next page, if this page is full.
     pub next: Option<u32>,
 }
 
-/// A job that was inserted now, and what it waits for.
+/// A newly inserted job and its prerequisites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// The job.
     pub job: JobId,
-    /// Its prerequisites. One that the store does not have, or that was not stored before the job,
-    /// counts as missing.
+    /// The job's prerequisites. A prerequisite counts as missing unless it was stored before the
+    /// job and still exists.
     pub after: Vec<Prerequisite>,
 }
 
 /// Returns the jobs of an inserted request that have prerequisites.
 ///
 /// If an earlier job of the request was not inserted because another job holds its unique key, the
-/// holder takes its place as a prerequisite.
+/// holder replaces it as a prerequisite.
 pub fn waiting<'a>(
     jobs: impl ExactSizeIterator<Item = &'a NewJob> + Clone,
     inserted: &[Inserted],

@@ -6,19 +6,21 @@ use super::requests::Request;
 use crate::id::{HandlerName, QueueName};
 pub use crate::queue::{HandlerQueue, QueueSet, queue_name, unless_default};
 
-/// Pauses a queue, or resumes it; it need not have had a job. Of a queue that is paused no job is claimed or
-/// started: new ones are inserted unclaimed, and a claim of a node goes back to the queue at its
-/// [`Start`](super::Start), which counts no attempt. What runs goes on.
+/// Pauses or resumes a queue, which need not have had a job yet.
+///
+/// No job of a paused queue is claimed or started. New jobs are inserted unclaimed, and a
+/// [`Start`](super::Start) requeues an already claimed job without counting an attempt. Running
+/// jobs continue.
 #[derive(Clone, Debug)]
 pub struct SetPaused {
     /// The queue.
     pub queue: QueueName,
-    /// Whether it is paused from now on.
+    /// `true` to pause the queue, `false` to resume it.
     pub is_paused: bool,
 }
 
 impl Request for SetPaused {
-    /// Whether it was otherwise before.
+    /// Whether the request changed the queue's state.
     type Response = bool;
 }
 
@@ -34,12 +36,12 @@ impl Request for WasQueueUsed {
     type Response = bool;
 }
 
-/// Reads the queues that are paused, or have jobs which wait.
+/// Lists the queues that are paused or have waiting jobs.
 #[derive(Clone, Debug)]
 pub struct ListQueues;
 
 impl Request for ListQueues {
-    /// By name.
+    /// The queues, sorted by name.
     type Response = Vec<QueueStatus>;
 }
 
@@ -56,7 +58,7 @@ pub struct QueueStatus {
     pub waiting: u64,
 }
 
-/// What there is of a handler, queue by queue.
+/// Iterates over the entries of `map` for `handler`, one per queue.
 pub(super) fn of_handler<'a, T>(
     map: &'a BTreeMap<HandlerQueue, T>,
     handler: &HandlerName,

@@ -7,8 +7,8 @@ use crate::id::NodeId;
 
 /// Sends hints as notifications. A store without notifications drops them.
 ///
-/// The response is `true` if notifications can also reach the sender. A client sends an empty list
-/// only to listen for a while.
+/// The response is `true` if the sender can also receive notifications. A client sends an empty
+/// list just to start listening for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendHints {
     /// The sending node or client.
@@ -32,7 +32,8 @@ pub struct StoredParcel {
     pub payload: Vec<u8>,
 }
 
-/// Stores a node's outgoing parcels, and removes and returns one [batch](batch_len) of those for it.
+/// Stores a node's outgoing parcels, then removes and returns one [batch](batch_len) of its
+/// incoming parcels.
 ///
 /// The batch is ordered by sender and number. It includes the node's own parcels that have waited for
 /// [`PARCEL_RETURN_MS`](super::limits::PARCEL_RETURN_MS), which their receivers can then no longer get.
@@ -53,7 +54,8 @@ impl Request for SwapParcels {
     type Response = Vec<StoredParcel>;
 }
 
-/// Returns how many payloads of these sizes make a batch. It ends with the one that fills it.
+/// Returns how many of the leading payloads form one batch. The payload that fills the batch is
+/// included.
 pub fn batch_len(sizes: impl IntoIterator<Item = usize>) -> usize {
     let mut bytes = 0;
     let has_room = |size: &usize| {

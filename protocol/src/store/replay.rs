@@ -12,9 +12,9 @@ use crate::job::JobState;
 /// Requeues dead and cancelled jobs, unless a [`Refusal`] applies.
 ///
 /// A requeued job is due immediately and has no owner, error or expiry. Its attempts and charges
-/// start from zero, its token grows by one, and its error history stays. It waits again for those
-/// of its prerequisites that are unfinished, including the ones that the same request requeues. A
-/// job with a serial key gets its old place among the jobs of that key that have not had their turn.
+/// start from zero, its token grows by one, and its error history stays. It waits again for its
+/// unfinished prerequisites, including those that the same request requeues. A job with a serial
+/// key returns to its original position among the key's waiting jobs.
 ///
 /// A [debounced](super::debounce) job is requeued together with the jobs that have its outcome. A
 /// replaced job never runs. If its replacement has succeeded, it gets that result instead.
@@ -48,8 +48,8 @@ impl Request for CheckReplay {
     type Response = Vec<(JobId, Refusal)>;
 }
 
-/// Finds the jobs that were cancelled by a failed prerequisite, and that need one of `jobs`, or a
-/// debounced job that shares its outcome, to succeed. Only direct dependants are returned.
+/// Finds the direct dependants of `jobs` that were cancelled because a required prerequisite
+/// failed. Dependants of debounced jobs that share an outcome with `jobs` are included.
 #[derive(Clone, Debug)]
 pub struct CancelledDependants {
     /// The ids of the prerequisites, in any state.
@@ -59,7 +59,7 @@ pub struct CancelledDependants {
 }
 
 impl Request for CancelledDependants {
-    /// Each dependant once, oldest first, after its position in the store's order of insertion.
+    /// The seq and id of each dependant, oldest first and without duplicates.
     type Response = Vec<(u64, JobId)>;
 }
 
@@ -120,7 +120,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// What a store knows about a dead or cancelled job.
+/// A dead or cancelled job, with the facts that decide whether it can be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The id of the job.
@@ -197,8 +197,8 @@ impl Plan {
     }
 }
 
-/// Decides about `candidates`: the jobs of the request in its order, followed by the replaced jobs
-/// that have the outcome of one of them. Jobs may repeat.
+/// Plans the retry of `candidates`. The list has the request's jobs in order, followed by the
+/// replaced jobs that share their outcomes. It may contain duplicates.
 pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
     // A prerequisite is older than its dependants, so it is decided first.
     let mut oldest_first = candidates.clone();
@@ -206,7 +206,7 @@ pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
     oldest_first.dedup_by_key(|job| job.seq);
     let mut plan = decide(&oldest_first);
 
-    // Only a job that could be requeued takes a unique key from the others of the request.
+    // Within the request, only a job that can be requeued competes for a unique key.
     let possible: HashSet<JobId> = plan.revived.iter().map(|job| job.id).collect();
     candidates.retain(|job| possible.contains(&job.id));
     let mut holders = HashMap::new();
@@ -225,16 +225,16 @@ pub fn plan(mut candidates: Vec<Candidate>) -> Plan {
     plan
 }
 
-/// What becomes of a debounced job that is not refused.
+/// The effect of a retry on a debounced job that is not refused.
 #[derive(Clone, Copy)]
 enum Fate {
     Requeued,
-    /// It gets the result of this job.
+    /// The job gets the result of the given job.
     Covered(JobId),
 }
 
-/// Returns the fates of the jobs that debouncing does not refuse. A replaced job follows the job that
-/// has replaced it.
+/// Returns the effect on each job that debouncing does not refuse. A replaced job gets the same
+/// effect as its replacement.
 fn fates(jobs: &[Candidate]) -> HashMap<JobId, Fate> {
     let (mut decided, mut followers) = (Vec::new(), HashMap::<JobId, Vec<JobId>>::new());
     // A debounced job has no prerequisites and no unique key, so nothing else refuses it.

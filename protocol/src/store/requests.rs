@@ -12,9 +12,10 @@ use crate::job::{Claim, ClaimedJob, Disposition, JobSpec, JobState, Recorded};
 use crate::progress::Progress;
 use crate::store::rules::{LeaseEnd, Orphaned};
 
-/// What a store can be asked. A store answers a [`StoreResult`](super::StoreResult) of the response.
+/// A request to a store. The store replies with a [`StoreResult`](super::StoreResult) of the
+/// response.
 pub trait Request: Send + 'static {
-    /// What it is answered when it was done.
+    /// The response to a successful request.
     type Response: Send + 'static;
 }
 
@@ -23,14 +24,15 @@ pub trait Request: Send + 'static {
 pub struct NewJob {
     /// The job.
     pub spec: Arc<JobSpec>,
-    /// The node that should run it, by key or by acceptance.
+    /// The preferred node: the owner of the job's key, or the node that accepted the job.
     pub affinity: NodeId,
-    /// Insert it already claimed by the inserting owner (token 1, attempt 1). Ignored for a job that
-    /// is not due, behind another, after others, or under a mesh-wide limit that does not
-    /// [admit](super::gates::admit_insert) it.
+    /// Whether to insert the job already claimed by the inserting owner (token 1, attempt 1).
+    /// Ignored if the job is not due, waits for its serial key or for prerequisites, or is not
+    /// [admitted](super::gates::admit_insert) by a mesh-wide limit.
     pub claim: bool,
-    /// Start it too where it is claimed: its handler begins as soon as that is committed. Ignored for a job
-    /// whose [terms](crate::job::Terms::may_start_at_once) do not allow it, and for a timer.
+    /// Whether to also start the job if it is claimed, so that its handler can run right after the
+    /// commit. Ignored for a timer, and if the job's [terms](crate::job::Terms::may_start_at_once)
+    /// do not allow it.
     pub start: bool,
 }
 
@@ -47,17 +49,22 @@ impl NewJob {
     }
 }
 
-/// Inserts jobs, all or none. A job whose id exists is left as it is, and one whose
-/// [unique key](crate::job::Terms::unique) another has is not inserted: of two that race, or stand in one
-/// request, the first one is. One that is behind another of its [serial key](crate::job::Terms::serial) is
-/// inserted unclaimed, as scheduled; whatever ends that other makes the next one due, by its own time. So is one
-/// that [waits for others](super::prerequisites); where it cannot begin any more, it has ended by this.
+/// Inserts jobs atomically.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost), with nothing inserted, when any is to be claimed and
-/// the owner's lease is gone: accepting a job needs no lease, claiming it does.
+/// A job is skipped if its id exists, or if another job holds its
+/// [unique key](crate::job::Terms::unique). If two jobs race for a key, or share it in one request,
+/// the first wins.
+///
+/// A job that waits for its [serial key](crate::job::Terms::serial) or for
+/// [prerequisites](super::prerequisites) is inserted as scheduled and unclaimed. Once the jobs
+/// ahead of it have finished, it is due at its own due time. If a required prerequisite has already
+/// failed, the job is cancelled at once.
+///
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) and inserts nothing if any job is to be
+/// claimed and the owner's lease is gone. Inserting unclaimed jobs needs no lease.
 #[derive(Clone, Debug)]
 pub struct Insert {
-    /// The node that accepts them.
+    /// The node that accepts the jobs.
     pub owner: Owner,
     /// The jobs.
     pub jobs: Vec<NewJob>,
@@ -70,9 +77,9 @@ impl Insert {
         Self { owner: Owner { node, generation: Generation(0) }, jobs }
     }
 
-    /// Returns `true` if no job has a unique key, a debounce key, prerequisites or, if any is claimed,
-    /// inherited options. Such an insert depends on no other job's row, so a store can lock limits
-    /// before it writes.
+    /// Returns `true` if no job has a unique key, a debounce key or prerequisites. If any job is
+    /// claimed, no job may inherit options either. Such an insert depends on no other job's row, so
+    /// a store can lock limits before it writes.
     pub fn is_plain(&self) -> bool {
         let claims = self.jobs.iter().any(|job| job.claim);
         self.jobs.iter().map(|job| &job.spec.terms).all(|it| {
@@ -90,30 +97,32 @@ impl Insert {
 }
 
 impl Request for Insert {
-    /// For each job, in the order of the request.
+    /// One outcome per job, in request order.
     type Response = Vec<Inserted>;
 }
 
-/// What an [`Insert`] did with one job.
+/// The outcome of an [`Insert`] for one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Inserted {
-    /// It is in the store, nobody's (queued, scheduled, or cancelled for what it depends on).
+    /// The job was stored without an owner: queued, scheduled, or cancelled because of a
+    /// prerequisite.
     Unclaimed,
-    /// It is in the store, claimed by the inserting owner with this token, attempt 1.
+    /// The job was stored, and claimed by the inserting owner with this token for attempt 1.
     Claimed(FencingToken),
-    /// The same, and started: its first attempt counts, as after a [`Start`].
+    /// The job was stored, claimed and started. Its first attempt counts, as after a [`Start`].
     Started(FencingToken),
-    /// Claimed or started, with a [spare](crate::job::Permit::Spare) place under mesh-wide limits.
+    /// The job was claimed or started with a [spare](crate::job::Permit::Spare) permit of its
+    /// mesh-wide limits.
     Gated {
         /// The token of the claim.
         token: FencingToken,
-        /// Whether it is started.
+        /// Whether the job was started.
         is_started: bool,
     },
-    /// Its id was there before; nothing was written.
+    /// The job's id already exists. Nothing was written.
     Duplicate,
-    /// This job of its handler and tenant has its unique key, and is not final; nothing was written.
+    /// The given unfinished job has the same handler, tenant and unique key. Nothing was written.
     Another(JobId),
 }
 
@@ -138,24 +147,29 @@ impl Inserted {
     }
 }
 
-/// Ends the jobs that [expire](crate::job::Terms::expires) by now, whosever they are and also where they
-/// are claimed, as [`Renew`] does. Then claims due jobs of the handlers that the owner registered: the
-/// highest priority of all first; of one priority each tenant in turn; of a tenant those with the owner's
-/// affinity, then any, by the time they became due. Such jobs that were scheduled or failed and whose time has come are queued by this.
-/// Others, and those of [paused](super::SetPaused) queues, cost it nothing, however many there are; a tenant that is left out costs a look-up for each
-/// priority and handler that it has. Jobs that a [mesh-wide limit](super::gates) holds back are skipped.
+/// Claims due jobs of the handlers that the owner has registered.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when the owner's lease is gone.
+/// Like [`Renew`], the request first cancels all [expired](crate::job::Terms::expires) jobs, even
+/// claimed ones. It also queues these handlers' scheduled and failed jobs that have become due.
+///
+/// The highest priority goes first. Within a priority, tenants are served round-robin. Within a
+/// tenant, jobs with affinity to the owner go first, then the rest, each by due time. Jobs blocked
+/// by a [mesh-wide limit](super::gates) are skipped.
+///
+/// Jobs of other handlers or of [paused](super::SetPaused) queues add no cost, however many there
+/// are. An excluded tenant costs one lookup per priority and handler.
+///
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimDue {
-    /// The node that takes them.
+    /// The claiming node.
     pub owner: Owner,
-    /// The most jobs to claim; at most [`CLAIM_MAX`](super::limits::CLAIM_MAX) of them count.
+    /// The maximum number of jobs to claim, capped at [`CLAIM_MAX`](super::limits::CLAIM_MAX).
     pub max: usize,
-    /// Of the first jobs that it takes, this number is started as well, as after a [`Start`], but for those that
-    /// [may not](AtLimit::may_start). The answer says which.
+    /// How many of the first claimed jobs to also start, as by a [`Start`]. Jobs that
+    /// [may not start](AtLimit::may_start) are only claimed. The response marks the started jobs.
     pub start: usize,
-    /// Whose jobs it leaves out.
+    /// The jobs to exclude.
     pub except: Arc<AtLimit>,
 }
 
@@ -163,13 +177,14 @@ impl Request for ClaimDue {
     type Response = Vec<ClaimedJob>;
 }
 
-/// Claimed to running, for each claim that still holds, unless its job has expired; counts an attempt. Where its
-/// [queue is paused](super::SetPaused), it is queued again, and no attempt counted.
+/// Moves each validly claimed, unexpired job to the running state, and counts an attempt. If a
+/// job's [queue is paused](super::SetPaused), the job is requeued instead, and no attempt is
+/// counted.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when the owner's lease is gone.
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The node that runs them.
+    /// The node that runs the jobs.
     pub owner: Owner,
     /// The claims.
     pub claims: Vec<Claim>,
@@ -180,59 +195,59 @@ impl Request for Start {
     type Response = Vec<bool>;
 }
 
-/// Takes starts back whose handler was never begun: running to queued, for each claim that the owner
-/// runs. The attempt does not count, its rate tokens are returned, and the job may expire again.
+/// Undoes the owner's starts of jobs whose handlers never ran, and requeues the jobs. The attempt
+/// does not count, its rate tokens are refunded, and the job may expire again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unstart {
-    /// The node that started them.
+    /// The node that started the jobs.
     pub owner: Owner,
-    /// The claims that they were started by.
+    /// The claims under which the jobs were started.
     pub claims: Vec<Claim>,
-    /// How long the jobs had been due when they were started, or less. The store derives from it how
-    /// long their tokens were held. It is `None` if no limit applied to them.
+    /// A lower bound on how long the jobs had been due when they started, or `None` if no limit
+    /// applied to them. The store uses it to compute how long their rate tokens were held.
     pub due_for: Option<Duration>,
 }
 
 impl Request for Unstart {
-    /// The number of starts that were taken back.
+    /// The number of starts that were undone.
     type Response = usize;
 }
 
-/// The end of an attempt, under the claim it ran by.
+/// A finished attempt and the claim under which it ran.
 #[derive(Clone, Debug)]
 pub struct Ended {
     /// The claim.
     pub claim: Claim,
-    /// What becomes of the job.
+    /// The attempt's effect on the job.
     pub disposition: Disposition,
 }
 
-/// What a node has observed of an attempt.
+/// An attempt's timing and log, as observed by its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run {
     /// The time from the start in the store until the handler began.
     pub ahead_ms: u32,
-    /// The time until the handler returned.
+    /// How long the handler ran.
     pub ran_ms: u32,
     /// The events of a failed attempt, as a JSON array.
     pub log: Option<Arc<str>>,
 }
 
 impl Run {
-    /// Converts a duration, of which stores keep at most 24 days.
+    /// Converts a duration to milliseconds, saturating at about 24 days, the most that stores keep.
     pub fn millis(time: Duration) -> u32 {
         i32::try_from(time.as_millis()).unwrap_or(i32::MAX).cast_unsigned()
     }
 }
 
-/// Records ends. Needs no live lease: the token alone fences it.
+/// Records finished attempts. The fencing tokens are checked, but no live lease is needed.
 #[derive(Clone, Debug)]
 pub struct Finish {
-    /// The ends.
+    /// The finished attempts.
     pub ended: Vec<Ended>,
     /// New affinities for some of these jobs, so that another node runs their retry.
     pub reassigned: Vec<(Claim, NodeId)>,
-    /// What the node has observed of each end, in their order. It is empty if nothing is known.
+    /// The timing and log of each entry of `ended`, in the same order. Empty if unknown.
     pub runs: Vec<Run>,
 }
 
@@ -244,27 +259,27 @@ impl Finish {
 }
 
 impl Request for Finish {
-    /// For each end, in order, whether it was recorded.
+    /// Whether each attempt was recorded, in request order.
     type Response = Vec<bool>;
 }
 
-/// Notes how far jobs are that run by these claims; the last word counts. Of others nothing is noted. Needs no live
-/// lease: the token alone fences it.
+/// Records the progress of jobs that are running under these claims, and ignores other claims. The
+/// latest report wins. No live lease is needed.
 #[derive(Clone, Debug)]
 pub struct NoteProgress {
-    /// The claims, each with what its handler has said.
+    /// Each claim with the progress that its handler has reported.
     pub progress: Vec<(Claim, Progress)>,
 }
 
 impl Request for NoteProgress {
-    /// The number of jobs of which it was noted.
+    /// The number of jobs whose progress was recorded.
     type Response = usize;
 }
 
-/// Moves claims from a victim to a thief: token + 1 for each claim that `from` holds unstarted.
+/// Moves unstarted claims from a victim to a thief, and increments their tokens.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when the thief's own lease is gone; a victim that was
-/// reaped holds nothing any more.
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the thief's lease is gone. If the
+/// victim was reaped, no claim is moved.
 #[derive(Clone, Debug)]
 pub struct Transfer {
     /// The victim.
@@ -273,7 +288,7 @@ pub struct Transfer {
     pub to: Owner,
     /// The claims as offered.
     pub claims: Vec<Claim>,
-    /// The jobs that the answer has whole.
+    /// The jobs whose full records the response should include.
     pub fetch: Vec<JobId>,
 }
 
@@ -287,13 +302,14 @@ impl Request for Transfer {
 pub struct Transferred {
     /// The job, with the token that the thief now holds.
     pub claim: Claim,
-    /// The whole job, if it was asked for.
+    /// The full job, if it was listed in `fetch`.
     pub job: Option<ClaimedJob>,
 }
 
-/// A victim takes back what it offered: token + 1 for each claim that it still holds unstarted.
+/// Recovers a victim's offered jobs. Increments the token of each claim that the victim still holds
+/// unstarted.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when the owner's lease is gone.
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retake {
     /// The victim.
@@ -303,51 +319,52 @@ pub struct Retake {
 }
 
 impl Request for Retake {
-    /// Those that it holds again, with their new tokens.
+    /// The recovered claims, with their new tokens.
     type Response = Vec<Claim>;
 }
 
-/// Gives unstarted claims back: claimed to queued, for anyone who runs them. A node also sends this for
-/// the claims of a member that gossip has declared dead.
+/// Releases unstarted claims, and queues their jobs for any node. A node also sends this for the
+/// claims of a member that gossip has declared dead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// The node that holds them.
+    /// The node that holds the claims.
     pub owner: Owner,
     /// The claims.
     pub claims: Vec<Claim>,
 }
 
 impl Request for Release {
-    /// The number of claims that were given back.
+    /// The number of released claims.
     type Response = usize;
 }
 
-/// Starts a generation of a node: allocates `max(previous + 1, at_least)` and a fresh lease for it.
-/// An older generation that was not reaped is reaped by this, and its claims requeued: the caller has
-/// made sure that it does not live.
+/// Registers generation `max(previous + 1, at_least)` of a node, with a new lease. If the previous
+/// generation was not reaped, this reaps it and requeues its jobs, so the caller must have verified
+/// that it is dead.
 ///
-/// [`Taken`](super::StoreError::Taken) when `over` is not the newest on record;
-/// [`Unusable`](super::StoreError::Unusable) when no greater generation can be stored.
+/// Fails with [`Taken`](super::StoreError::Taken) if `over` is not the newest stored generation, or
+/// with [`Unusable`](super::StoreError::Unusable) if no greater generation can be stored.
 #[derive(Clone, Debug)]
 pub struct Register {
     /// The node.
     pub node: NodeId,
     /// The lowest generation to allocate.
     pub at_least: Generation,
-    /// The address at which it takes datagrams, for others that find only the store.
+    /// The node's gossip address, for peers that discover it through the store.
     pub gossip: Option<SocketAddr>,
-    /// The generation that must be the newest on record (0: none). Without it, any may be.
+    /// The expected newest generation in the store, or 0 to expect none. `None` skips the check.
     pub over: Option<Generation>,
-    /// Whether the process of that generation is known to have ended, so that its jobs are charged a
-    /// crash.
+    /// Whether the previous generation's process is known to have exited, so that its jobs are
+    /// charged a crash.
     pub ended: bool,
-    /// Names the process that registers, to those on its machine.
+    /// Identifies the registering process to other processes on the same machine.
     pub process: Option<String>,
-    /// Handlers that it runs at once. Of the jobs that were started here and have no end, as many
-    /// have begun, the first ones: later ones were started ahead, and are charged no crash and no attempt.
+    /// The number of handlers that the node runs at once. If the lease ends, only the first `slots`
+    /// running jobs count as having run. The others were started ahead, and are charged no crash
+    /// and no attempt.
     pub slots: u32,
-    /// What it runs: the jobs that it can claim. Put on record under its digest, for other nodes to
-    /// read.
+    /// The handlers whose jobs the node can claim. The set is stored under its digest, for other
+    /// nodes to read.
     pub handlers: HandlerSet,
     /// The term of the lease, which other nodes wait out even if their own is shorter.
     pub term: Option<Duration>,
@@ -365,17 +382,17 @@ pub struct Registered {
     pub generation: Generation,
     /// The jobs that earlier runs of the node still held, and that were requeued.
     pub requeued: Vec<JobId>,
-    /// How many of the requeued jobs had begun. They are the last ones.
+    /// How many of the requeued jobs had started running. They come last in `requeued`.
     pub begun: usize,
     /// The jobs that earlier runs of the node had started, and that are now dead because they have
     /// no attempts left or were interrupted too many times.
     pub dead: Vec<JobId>,
 }
 
-/// Tells which store this is, before anyone registers in it. The first mesh that asks has it: its name
-/// is on record from then on.
+/// Returns the store's id. A node sends this before it registers. The first request records its
+/// mesh's name, which binds the store to that mesh.
 ///
-/// [`OtherMesh`](super::StoreError::OtherMesh) when another mesh has it.
+/// Fails with [`OtherMesh`](super::StoreError::OtherMesh) if the store belongs to another mesh.
 #[derive(Clone, Debug)]
 pub struct Identify {
     /// The name of the caller's mesh.
@@ -386,7 +403,7 @@ impl Request for Identify {
     type Response = StoreId;
 }
 
-/// Reads the lease of a node's newest generation, before anyone registers over it.
+/// Reads the lease of a node's newest generation. This precedes registering a new generation.
 #[derive(Clone, Debug)]
 pub struct LeaseOf {
     /// The node.
@@ -397,10 +414,10 @@ impl Request for LeaseOf {
     type Response = Option<LeaseRow>;
 }
 
-/// Proves that a generation lives: renewals + 1. Tells it which of the jobs that it runs somebody has
-/// cancelled, each time until they have ended. Ends the jobs that have expired.
+/// Renews a lease by incrementing its renewal counter, and cancels expired jobs. Every response
+/// lists the node's cancelled jobs that are still running.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when it was reaped.
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the lease was reaped.
 #[derive(Clone, Debug)]
 pub struct Renew {
     /// The owner of the lease.
@@ -420,7 +437,7 @@ pub struct Renewal {
     pub is_drain_requested: bool,
 }
 
-/// Reads all leases that are not reaped, by node.
+/// Lists all leases that are not reaped, sorted by node.
 #[derive(Clone, Debug)]
 pub struct Leases;
 
@@ -433,50 +450,52 @@ impl Request for Leases {
 pub struct LeaseRow {
     /// The node and its generation.
     pub owner: Owner,
-    /// Grows with each renewal.
+    /// A counter that increases with each renewal.
     pub renewals: u64,
-    /// Whether it was reaped or retired.
+    /// Whether the lease was reaped or retired.
     pub reaped: bool,
-    /// The address at which the node took datagrams.
+    /// The node's gossip address.
     pub gossip: Option<SocketAddr>,
-    /// Names its process, to those on its machine.
+    /// Identifies the node's process to other processes on the same machine.
     pub process: Option<String>,
-    /// The digest of its handlers and queues.
+    /// The digest of the node's handlers and queues.
     pub handlers: HandlersDigest,
-    /// The holder's term. That of a node of 0.1.2 is unknown until the node has reported.
+    /// The lease term. For a node of version 0.1.2, it is unknown until the node has reported.
     pub term: Option<Duration>,
 }
 
-/// Ends the lease of a generation that was seen not to renew: reaped if `renewals` is still the same,
-/// and all its claims requeued, token + 1, in the same transaction.
+/// Reaps a lease that has stopped being renewed, if its counter still equals `renewals`. The same
+/// transaction requeues all of its jobs and increments their tokens.
 #[derive(Clone, Debug)]
 pub struct Reap {
     /// The owner of the lease.
     pub owner: Owner,
-    /// The renewals as observed.
+    /// The renewal counter that the caller observed.
     pub renewals: u64,
-    /// Whether the process of the generation is known to have ended: a crash, not a lapse.
+    /// Whether the node's process is known to have exited. If so, this counts as a crash rather
+    /// than a lease expiry.
     pub ended: bool,
 }
 
 impl Request for Reap {
-    /// `None` when it was renewed, or ended, since it was observed.
+    /// `None` if the lease was renewed or has ended since the caller observed it.
     type Response = Option<Reaped>;
 }
 
-/// What became of the jobs of a node whose lease ended.
+/// The jobs of an ended lease, grouped by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reaped {
-    /// Jobs that had not begun: they waited in its deque, or were started ahead.
+    /// Jobs whose handlers had not run, because they were in the deque or were started ahead.
     pub buffered: Vec<JobId>,
-    /// Jobs that had begun: they come back, at once or after a pause.
+    /// Jobs whose handlers were running. They are requeued, immediately or after a backoff.
     pub interrupted: Vec<JobId>,
-    /// Jobs that have no attempt or no charge left: they are dead, not requeued.
+    /// Jobs that are now dead, because they have used up their attempts or their crash or lease
+    /// expiry budget.
     pub dead: Vec<JobId>,
 }
 
 impl Reaped {
-    /// Notes what became of a job.
+    /// Adds a job to the list for its outcome.
     pub fn add(&mut self, job: JobId, orphaned: &Orphaned) {
         let jobs = match orphaned {
             Orphaned { state: JobState::Cancelled, .. } => return,
@@ -488,14 +507,14 @@ impl Reaped {
     }
 }
 
-/// Says beforehand how one's own lease ends, should nobody be there to say it then: a node that is killed
-/// while it drains has not crashed, and one that a handler has brought down has. It holds until the next
-/// registration.
+/// Declares in advance how the sender's lease will end, in case the node cannot report it later.
+/// For example, a node that is killed while draining has not crashed, but a node brought down by a
+/// handler has. The declaration lasts until the next registration.
 #[derive(Clone, Debug)]
 pub struct Foretell {
     /// The owner of the lease.
     pub owner: Owner,
-    /// How it ends.
+    /// The way the lease will end.
     pub end: LeaseEnd,
 }
 
@@ -503,8 +522,8 @@ impl Request for Foretell {
     type Response = ();
 }
 
-/// Ends one's own lease at a clean stop; what is still claimed or running is requeued, token + 1, and
-/// no crash is charged.
+/// Ends the sender's lease on a clean shutdown. Its claimed and running jobs are requeued with
+/// incremented tokens, and no crash is charged.
 #[derive(Clone, Debug)]
 pub struct Retire {
     /// The owner of the lease.
@@ -557,9 +576,10 @@ pub struct RunningClaim {
     pub is_last: bool,
 }
 
-/// Takes up claims that the owner has no memory of: token + 1.
+/// Recovers claims that the owner holds in the store but is not tracking, and increments their
+/// tokens.
 ///
-/// [`LeaseLost`](super::StoreError::LeaseLost) when the owner's lease is gone.
+/// Fails with [`LeaseLost`](super::StoreError::LeaseLost) if the owner's lease is gone.
 #[derive(Clone, Debug)]
 pub struct Readopt {
     /// The owner of the claims.
@@ -569,14 +589,14 @@ pub struct Readopt {
 }
 
 impl Request for Readopt {
-    /// The whole jobs, without those that moved since they were listed.
+    /// The full jobs, except those whose claims have changed since they were listed.
     type Response = Vec<ClaimedJob>;
 }
 
-/// Reads jobs.
+/// Reads the status of jobs by id.
 #[derive(Clone, Debug)]
 pub struct Lookup {
-    /// Their ids.
+    /// The ids of the jobs.
     pub jobs: Vec<JobId>,
 }
 
@@ -612,7 +632,7 @@ pub struct JobRow {
 /// node's lease ends, it is cancelled instead.
 #[derive(Clone, Debug)]
 pub struct Cancel {
-    /// Their ids.
+    /// The ids of the jobs.
     pub jobs: Vec<JobId>,
 }
 
@@ -620,12 +640,13 @@ impl Request for Cancel {
     type Response = Cancelled;
 }
 
-/// What a [`Cancel`] did. Jobs that had ended, or are not known, are in neither list.
+/// The outcome of a [`Cancel`]. Unknown and already finished jobs are in neither list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cancelled {
-    /// Those that have ended by it, in the order of the request.
+    /// The jobs that this request has cancelled, in request order.
     pub ended: Vec<JobId>,
-    /// Those that run, and on which node, in the order of the request; also where they were marked before.
+    /// The jobs that are still running, each with its node, in request order. Includes jobs that
+    /// were already marked for cancellation.
     pub running: Vec<(JobId, NodeId)>,
 }
 
@@ -660,13 +681,13 @@ impl Counts {
     }
 }
 
-/// Reads what waits in the store for a node: jobs of the handlers that it registered last.
+/// Summarizes the waiting jobs of the handlers that a node last registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextDue {
     /// The node.
     pub node: NodeId,
-    /// Whether to include work that the store has deferred, such as jobs enqueued through SQL. A store
-    /// that does not know yet whose jobs those are reports them as due now.
+    /// Whether to include work that the store has deferred, such as jobs enqueued through SQL. If
+    /// the store does not know yet which nodes can run those jobs, it reports them as due now.
     pub is_thorough: bool,
 }
 
@@ -681,13 +702,13 @@ impl Request for NextDue {
     type Response = Upcoming;
 }
 
-/// What waits in the store for a node.
+/// A summary of the jobs that wait in the store for a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upcoming {
     /// How long it is until the next scheduled or failed job becomes due, or a mesh-wide rate limit
     /// admits more jobs; `None` when there is none.
     pub due_in: Option<Duration>,
-    /// The highest priority of those that are queued.
+    /// The highest priority among the queued jobs.
     pub highest: Option<i16>,
     /// The tenants with queued jobs of that priority: the first
     /// [`LISTED_TENANTS_MAX`](super::limits::LISTED_TENANTS_MAX) by name.
@@ -702,14 +723,14 @@ pub struct HandlersOf {
 }
 
 impl Request for HandlersOf {
-    /// `None` when no node has registered such a set; the empty one is always known.
+    /// `None` if no node has registered such a set. The empty set is always known.
     type Response = Option<HandlerSet>;
 }
 
-/// Counts the jobs that wait for a node that can run them.
+/// Counts the waiting jobs that no live node can run.
 #[derive(Clone, Debug)]
 pub struct Unserved {
-    /// The sets of the nodes that are there.
+    /// The handler sets of the live nodes.
     pub by: Vec<HandlersDigest>,
     /// Handlers whose jobs are not counted, so that polling stays cheap however many there are.
     /// Such a handler is reported with one waiting job if it has any.
@@ -717,7 +738,8 @@ pub struct Unserved {
 }
 
 impl Unserved {
-    /// Returns the entry of the response for a handler of which `found` jobs were found, if any.
+    /// Returns the response entry for a handler with `found` waiting jobs, or `None` if it has
+    /// none.
     pub fn entry(&self, handler: HandlerName, found: u64) -> Option<UnservedHandler> {
         let waiting = if self.known.contains(&handler) { found.min(1) } else { found };
         (waiting > 0).then_some(UnservedHandler { handler, waiting })
@@ -725,8 +747,8 @@ impl Unserved {
 }
 
 impl Request for Unserved {
-    /// The handlers with scheduled, queued or failed jobs that none of these sets runs in their queue,
-    /// by name.
+    /// The handlers with scheduled, queued or failed jobs that no set in `by` can run, sorted by
+    /// name.
     type Response = Vec<UnservedHandler>;
 }
 

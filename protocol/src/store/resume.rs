@@ -1,12 +1,12 @@
 //! The requests by which an attempt reads only what has changed since an earlier one.
 //!
-//! Each step carries the fencing token that its job had when the step last changed. A node that has
-//! [kept](crate::flow::cache) the steps which it read under some token needs only those with that token
+//! Each step carries the fencing token that its job had when the step last changed. If a node has
+//! [cached](crate::flow::cache) the steps as of some token, it needs only the steps with that token
 //! or a higher one.
 //!
-//! An open wait becomes *quiet* when a later attempt than the one that last changed it polls it in vain.
-//! Further attempts need not poll it before its deadline. When one of its sources becomes ready, the
-//! store *rouses* it: the wait stops being quiet, and counts as polled under the job's current token. It
+//! An open wait becomes *quiet* when a later attempt polls it and finds nothing ready. Further
+//! attempts need not poll it before its deadline. When one of its sources becomes ready, the store
+//! *rouses* the wait: it stops being quiet, and counts as polled under the job's current token. It
 //! therefore [wakes](super::mailbox) the job, but at most once if the handler no longer reaches it.
 //! After a rewind no wait is quiet.
 
@@ -22,7 +22,7 @@ use crate::id::{FencingToken, JobId};
 pub struct ResumeFlow {
     /// The job.
     pub job: JobId,
-    /// The run whose steps the caller has, and the token under which it has read them.
+    /// The run whose steps the caller has cached, and the token under which it read them.
     pub known: Option<(u32, FencingToken)>,
 }
 
@@ -34,7 +34,7 @@ impl ResumeFlow {
 }
 
 impl Request for ResumeFlow {
-    /// The default, if the job is unknown.
+    /// The changes, or the default value if the job is unknown.
     type Response = FlowChanges;
 }
 
@@ -51,7 +51,8 @@ pub struct FlowChanges {
     pub quiet: Vec<Arc<str>>,
 }
 
-/// Reads when the events of a flow happened, so that a late attempt can pass them on in their order.
+/// Reads when the events of a flow happened, so that a late attempt can deliver them in their
+/// original order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadEvents {
     /// The job.
@@ -63,18 +64,19 @@ pub struct ReadEvents {
 }
 
 impl Request for ReadEvents {
-    /// The default, if the job is unknown.
+    /// The events, or the default value if the job is unknown.
     type Response = Events;
 }
 
 /// The response to a [`ReadEvents`].
 ///
-/// Times are in milliseconds since the Unix epoch: the store's wall-clock time, less the event's age by
-/// its monotonic clock.
+/// Times are in milliseconds since the Unix epoch. Each is the store's current wall-clock time
+/// minus the event's age on the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Events {
-    /// The arrival of each signal that a wait can still receive, and the last end among the children of
-    /// each ready source. They are ordered by time, and then as their (last) entries were added.
+    /// The arrival time of each unread signal, and the time at which the last child of each ready
+    /// source finished. They are ordered by time, and then by the insertion of their (last) mailbox
+    /// entries.
     pub arrivals: Vec<(Source, u64)>,
     /// The deadlines that have passed, in the order of the request.
     pub deadlines: Vec<(Arc<str>, u64)>,

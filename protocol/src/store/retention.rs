@@ -146,11 +146,12 @@ pub fn rules_of(scope: RuleScope, name: &str, retention: Retention) -> [Retentio
     })
 }
 
-/// Schedules the steps in which old jobs are deleted.
+/// Schedules the batches in which old jobs are deleted.
 ///
-/// The states take turns, so neither a backlog nor an error in one of them delays the others. Each step
-/// is followed by a pause of twice its duration, which leaves the store two thirds of its time. A round
-/// that lasts until the next is due does not keep up, so its pauses shrink to a quarter of a step.
+/// The job states are served round-robin, so neither a backlog nor an error in one state delays the
+/// others. Each batch is followed by a pause of twice its duration, which leaves the store two
+/// thirds of its time. If a round is still running when the next is due, pruning is falling behind,
+/// and the pauses shrink to a quarter of a batch's duration.
 #[derive(Clone, Debug)]
 pub struct Pruner {
     /// Sorted by `next_step`.
@@ -172,25 +173,27 @@ struct StateProgress {
 
 #[derive(Clone, Debug)]
 struct Sweep {
-    /// Whether the period of the jobs without a rule is over at this age.
+    /// Whether jobs without a rule have outlived their retention period at this age.
     deletes_others: bool,
     from_ms: u64,
     /// Expired jobs that were locked or still needed. Each round tries them again.
     spared: Vec<JobId>,
-    /// Whether more were spared than that list holds.
+    /// Whether `spared` has overflowed.
     has_lost_some: bool,
-    /// When the cursor may next return to the oldest job, to find those.
+    /// When the cursor may next return to the oldest job, to find the jobs that overflowed
+    /// `spared`.
     rewinds: Instant,
 }
 
 impl Pruner {
-    /// Creates a pruner whose first step is due at `start`.
+    /// Creates a pruner whose first batch is due at `start`.
     pub fn new(retention: Retention, rules: Vec<RetentionRule>, start: Instant) -> Self {
         let mut states = Vec::new();
         for (state, default) in retention.by_state() {
             let ages = rules.iter().filter(|rule| rule.state == state).map(|rule| rule.age);
             let mut ages: BTreeSet<_> = ages.chain([default]).collect();
-            // A sweep passes each job once, so a later step has to delete the messages that were too young.
+            // A sweep visits each job once, so messages that were too young need another sweep at a
+            // greater age.
             if ages.len() > 1 {
                 ages.extend(ages.clone().iter().map(|age| age.map(|it| message_age(state, it))));
             }
@@ -213,18 +216,19 @@ impl Pruner {
         Self { states, paused_until: start, begins_small: false, rules }
     }
 
-    /// Sets whether each round begins with small steps, which suits a store with a single writer.
+    /// Sets whether each round begins with small batches, which suits a store with a single writer.
     #[must_use]
     pub fn begins_small(self, begins_small: bool) -> Self {
         Self { begins_small, ..self }
     }
 
-    /// Starts over with other periods, which also apply to the jobs that a sweep has passed.
+    /// Restarts with new periods, which also apply to jobs that a sweep has already visited.
     pub fn restart(&mut self, retention: Retention, rules: Vec<RetentionRule>, now: Instant) {
         *self = Self::new(retention, rules, now).begins_small(self.begins_small);
     }
 
-    /// Returns the request that replaces the next step if that must not delete every job.
+    /// Returns a listing request to send instead of the next [`Prune`], if rules keep some jobs of
+    /// that state and age.
     ///
     /// Delete the [`expired`](Self::expired) jobs of its response, and then call [`swept`](Self::swept).
     pub fn sweep(&self) -> Option<ListEnded> {
@@ -254,7 +258,8 @@ impl Pruner {
             .collect()
     }
 
-    /// Moves the sweep past the listed jobs. The store has kept the `spared` ones of those requests.
+    /// Moves the sweep past the `listed` jobs. `spared` has the expired jobs that the store did not
+    /// delete.
     pub fn swept(&mut self, listed: &[EndedJob], spared: Vec<JobId>, took: Duration, now: Instant) {
         let has_more = listed.len() >= SWEEP_MAX;
         if let Some(StateProgress { step, sweep: Some(sweep), .. }) = self.states.first_mut() {
@@ -292,7 +297,7 @@ impl Pruner {
         if self.begins_small && is_early { PRUNE_SMALL } else { PRUNE_MAX }
     }
 
-    /// Records that the step has deleted this many `jobs`.
+    /// Records that the current batch has deleted this many `jobs`.
     pub fn removed(&mut self, jobs: usize, took: Duration, now: Instant) {
         let size = self.step_size();
         let is_behind = self.states.first().is_some_and(|it| it.round + PRUNE_EVERY + took <= now);
@@ -304,12 +309,13 @@ impl Pruner {
         }
     }
 
-    /// Records that the step has failed.
+    /// Records that the current batch has failed.
     pub fn failed(&mut self, now: Instant) {
         self.repeat_at(now + PRUNE_EVERY);
     }
 
-    /// Ends the round of the step's state, because nothing is left or another node prunes.
+    /// Ends the round for the current job state, because no old job is left or another node is
+    /// pruning.
     pub fn end_round(&mut self, now: Instant) {
         if let Some(state) = self.states.first_mut() {
             state.round = now + PRUNE_EVERY;
@@ -324,7 +330,7 @@ impl Pruner {
         self.states.sort_by_key(|it| it.next_step);
     }
 
-    /// Returns how long the old jobs in `state` have been due for deletion without all being deleted.
+    /// Returns how long the current round of deletions for `state` has been due.
     pub fn lag(&self, state: JobState, now: Instant) -> Duration {
         let progress = self.states.iter().filter(|it| it.step.state == state);
         progress.map(|it| now.saturating_since(it.round)).max().unwrap_or_default()
@@ -336,7 +342,7 @@ impl Pruner {
         self.states.iter().all(|it| now < it.round + PRUNE_EVERY)
     }
 
-    /// Returns the pause after a step of pruning or [shrinking](super::Shrink) that took this long.
+    /// Returns the pause after a pruning or [shrinking](super::Shrink) request that took this long.
     pub fn pause_after(took: Duration) -> Duration {
         took.saturating_mul(2).clamp(PRUNE_PAUSE_MIN, PRUNE_EVERY)
     }

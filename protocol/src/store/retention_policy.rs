@@ -1,7 +1,7 @@
 //! The retention rules of a mesh, which are one versioned [`State`] in its store.
 //!
-//! Each node *declares* the periods in its settings. A rule has the longest period that is declared for it,
-//! unless an operator has set one. It keeps its period while no running node declares it.
+//! Each node *declares* the periods in its settings. A rule has the longest declared period, unless
+//! an operator has set one. If no running node declares a rule, it keeps its last period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,12 +27,13 @@ pub type Declared = BTreeMap<String, Option<Duration>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeRetention {
     given: Declared,
-    /// The defaults of the periods that handlers and queues leave out. They never replace a stored rule.
+    /// The default periods for states that a handler's or queue's settings omit. They never replace
+    /// a stored rule.
     fallbacks: Declared,
 }
 
 impl NodeRetention {
-    /// Combines the periods of the jobs without a rule with the rules of handlers and queues.
+    /// Combines the general periods in `given` with the `rules` for handlers and queues.
     pub fn new(mut given: Declared, rules: &[RetentionRule]) -> Self {
         let mut fallbacks = Declared::new();
         for rule in rules {
@@ -77,9 +78,9 @@ pub struct RetentionStatus {
 /// The periods that are in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Periods {
-    /// Those of the jobs without a rule.
+    /// The periods for jobs that no rule matches.
     pub others: Retention,
-    /// Those of handlers and queues.
+    /// The rules for individual handlers and queues.
     pub rules: Vec<RetentionRule>,
 }
 
@@ -100,7 +101,7 @@ impl Periods {
     }
 }
 
-/// The stored record.
+/// The stored record of the retention rules and the nodes' declarations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     rules: BTreeMap<String, Rule>,
@@ -117,7 +118,8 @@ struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Declaration {
     periods: Declared,
-    /// Each node, and since when it is known to have no lease.
+    /// The declaring nodes, each with the time at which it was first seen without a lease, if it
+    /// has none.
     nodes: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -183,8 +185,9 @@ impl Policy {
             None => self.declarations.push(Declaration { periods: periods.clone(), nodes }),
         }
         self.declarations.retain(|it| !it.nodes.is_empty() && !it.periods.is_empty());
-        // A node that has restarted under its old name looks live before it has declared anything.
-        // Only its own declaration shows that a period is still wanted.
+        // Update only the rules that this node declares. A node that has restarted under its old
+        // name looks live before it declares again, so its old declaration does not prove that a
+        // period is still wanted.
         for selector in periods.keys() {
             if self.rules.get(selector).is_none_or(|rule| rule.is_default) {
                 self.follow_declarations(selector);
@@ -196,7 +199,8 @@ impl Policy {
     /// Sets a rule for an operator. Returns whether anything changed.
     ///
     /// # Errors
-    /// Fails if the rule is invalid or one too many. The policy must then be discarded.
+    /// Fails if the rule is invalid, or if there would be too many rules. The policy must then be
+    /// discarded.
     pub fn set(&mut self, selector: &str, age: Option<Duration>) -> Result<bool, RetentionError> {
         let rule = Rule { age, is_default: false };
         let old = self.rules.insert(checked(selector, age)?, rule);

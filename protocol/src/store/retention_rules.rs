@@ -1,8 +1,9 @@
 //! Retention periods of single handlers and queues.
 //!
-//! No index orders finished jobs by their handler. Instead, each period has a *sweep*: a cursor that
-//! follows the completion times at that distance, and deletes the jobs whose own period is over. A job is
-//! therefore read once per period that it outlives, and a changed rule also applies to older jobs.
+//! No index orders finished jobs by their handler. Instead, each distinct period has a *sweep*: a
+//! cursor over the completion times that trails the present by that period, and deletes the jobs
+//! whose own period is over. A job is therefore read once per period that it outlives, and a
+//! changed rule also applies to older jobs.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::requests::Request;
 use crate::id::{HandlerName, JobId, QueueName};
 use crate::job::JobState;
 
-/// Returns the age at which a message to an actor is deleted, if other jobs in `state` are at `age`.
+/// Returns the retention period of actor messages, given the period `age` of other jobs in `state`.
 pub fn message_age(state: JobState, age: Duration) -> Duration {
     if state == JobState::Succeeded { age.max(MESSAGE_KEPT) } else { age }
 }
@@ -30,7 +31,8 @@ pub enum RuleScope {
     Handler,
 }
 
-/// How long the jobs of one handler or queue are kept in one state. Of equal rules, the last applies.
+/// How long the jobs of one handler or queue are kept in one state. If several rules have the same
+/// selector, the last applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "described above")]
 pub struct RetentionRule {
@@ -38,12 +40,12 @@ pub struct RetentionRule {
     pub scope: RuleScope,
     pub name: String,
     pub age: Option<Duration>,
-    /// `false` if the age is the default of a period that the settings leave out.
+    /// Whether the settings give the age explicitly. If not, it is the default.
     pub is_given: bool,
 }
 
 impl RetentionRule {
-    /// Returns the rule of a `STATE:SCOPE:NAME`, without an age.
+    /// Parses a `STATE:SCOPE:NAME` selector into a rule without an age.
     pub fn parse(selector: &str) -> Option<Self> {
         let mut parts = selector.splitn(3, ':').map(str::trim);
         let state = final_state(parts.next()?)?;
@@ -92,7 +94,7 @@ pub(super) fn final_state(name: &str) -> Option<JobState> {
 /// rule of their own.
 ///
 /// # Errors
-/// Returns what is wrong with the selector or the age.
+/// Returns a description of the problem if the selector or the age is invalid.
 pub fn check_rule(selector: &str, age: Option<Duration>) -> Result<String, String> {
     if let Some(age) = age.filter(|age| *age < RETENTION_MIN) {
         return Err(format!("the age is {age:?}, must be 1m or more"));
@@ -115,11 +117,12 @@ pub fn check_rule(selector: &str, age: Option<Duration>) -> Result<String, Strin
 pub struct ListEnded {
     /// A final state.
     pub state: JobState,
-    /// The least time since the end.
+    /// The minimum time since completion.
     pub age: Duration,
     /// The earliest completion time. It is ignored if it is in the future, because the clock was set back.
     pub from_ms: u64,
-    /// The number of jobs, at least 1. Further ones are listed if they finished with the last.
+    /// The number of jobs to list, at least 1. Jobs with the same completion time as the last one
+    /// are listed in addition.
     pub max: usize,
 }
 
@@ -147,7 +150,7 @@ pub struct EndedJob {
 /// Deletes listed jobs, except those that are still needed, are [kept](keeps_message) or have been retried since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PruneListed {
-    /// The state in which they were listed.
+    /// The state in which the jobs were listed.
     pub state: JobState,
     /// The completion time of the last listed job.
     pub until_ms: u64,

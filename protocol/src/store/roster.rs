@@ -7,7 +7,7 @@ use super::requests::Request;
 use super::turns::{State, StateKey};
 use crate::id::{HandlerName, JobId};
 
-/// A tenant and a key, in the order of their bytes. Neither has to exist or be valid.
+/// A tenant and a key, ordered bytewise. Neither has to exist or be valid.
 pub type Position = (String, String);
 
 /// Returns the first position after `position`. No key contains a null character.
@@ -25,7 +25,8 @@ pub struct ListKeys {
 }
 
 impl Request for ListKeys {
-    /// The keys in order, each with whether it has a state or its first job is a message.
+    /// The keys in order. Each flag is `true` if the key has a keyed state, or its first job is a
+    /// message.
     type Response = Vec<(Position, bool)>;
 }
 
@@ -52,7 +53,7 @@ pub struct ReadActors {
 }
 
 impl Request for ReadActors {
-    /// One row for each of the first keys, in order.
+    /// One row per key, in request order, until `bytes_max` is exceeded.
     type Response = Vec<ActorRow>;
 }
 
@@ -75,7 +76,7 @@ impl ReadActors {
     }
 }
 
-/// What a store has for one actor.
+/// The stored data of one actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActorRow {
     /// The committed state.
@@ -84,10 +85,10 @@ pub struct ActorRow {
     pub timers: Vec<TimerRow>,
     /// The number of unfinished jobs of the key.
     pub messages: usize,
-    /// The first of those jobs.
+    /// The first unfinished job of the key.
     pub first: Option<JobId>,
-    /// The jobs after the first, in order. It has at most
-    /// [`LISTED_MESSAGES_MAX`](super::limits::LISTED_MESSAGES_MAX) minus one, and only counted ones.
+    /// The counted jobs after `first`, in order. Together with `first`, at most
+    /// [`LISTED_MESSAGES_MAX`](super::limits::LISTED_MESSAGES_MAX) jobs are listed.
     pub following: Vec<JobId>,
 }
 

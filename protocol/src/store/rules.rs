@@ -19,26 +19,27 @@ pub const LAPSED: &str = "interrupted by the expiry of its node's lease";
 /// The error recorded for an at-most-once job that was aborted by the shutdown of its node.
 pub const STOPPED: &str = "interrupted by the shutdown of its node";
 
-/// How a lease ended under the jobs that ran by it. The numbers are those of a database, and never change
-/// their meaning.
+/// The way a lease ended. The discriminants are stored in databases and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum LeaseEnd {
-    /// The node's process is known to have ended, or what ran there has ended the node.
+    /// The node's process is known to have exited, or a handler has brought the node down.
     Crash = 1,
-    /// It ran out: the process was stopped or cut off, its machine suspended, or nothing is known.
+    /// The lease expired: the process was stopped or partitioned, its machine was suspended, or the
+    /// cause is unknown.
     Lapse = 2,
-    /// The node stopped in order, or was about to.
+    /// The node shut down gracefully, or was about to.
     Stop = 3,
 }
 
 impl LeaseEnd {
-    /// Of a node that has said nothing: a crash only where its process is known to have `ended`.
+    /// Classifies a lease whose node has declared nothing. It is a crash only if the process is
+    /// known to have `ended`.
     pub const fn of_silent(ended: bool) -> Self {
         if ended { Self::Crash } else { Self::Lapse }
     }
 
-    /// What a job shows that was cut off so.
+    /// Returns the error to record for a job that was interrupted in this way.
     const fn error(self) -> &'static str {
         match self {
             Self::Crash => INTERRUPTED,
@@ -47,7 +48,7 @@ impl LeaseEnd {
         }
     }
 
-    /// By its number; `None` for any other.
+    /// Converts a stored discriminant, or returns `None` if it is unknown.
     pub const fn from_number(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::Crash),
@@ -105,36 +106,39 @@ pub struct Charges {
 /// A job that a node holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldJob {
-    /// Its place among the starts of the node; `None` while it is not started.
+    /// The job's position in the order of the node's starts, or `None` if it is not started.
     pub started: Option<u64>,
-    /// What was charged to it.
+    /// The crashes and lease expiries charged to the job so far.
     pub charges: Charges,
-    /// Whether its start has counted the last attempt that it has.
+    /// Whether the job is on its last attempt.
     pub is_last: bool,
-    /// As its [`Terms`](crate::job::Terms) say.
+    /// Whether the job's [`Terms`](crate::job::Terms) make it at-most-once.
     pub at_most_once: bool,
-    /// Whether somebody has cancelled it while it ran.
+    /// Whether the job was cancelled while it ran.
     pub is_cancelled: bool,
-    /// Whether it is a [message](JobSpec::is_message) to an actor, which needs no slot.
+    /// Whether the job is a [message](JobSpec::is_message) to an actor, which needs no slot.
     pub is_message: bool,
-    /// Whether it was started during an earlier crash, and has not returned since.
+    /// Whether the job is a crash suspect: it was running at an earlier crash, and its handler has
+    /// not returned since.
     pub is_suspect: bool,
 }
 
-/// What the end of its node's lease makes of a job.
+/// The changes to a job when its node's lease ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orphaned {
-    /// Queued; failed, where it is to wait for [`LAPSE_PAUSE`]; dead, or cancelled.
+    /// The new state: queued, dead, cancelled, or failed if the job has to wait for
+    /// [`LAPSE_PAUSE`].
     pub state: JobState,
-    /// Whether its handler had begun.
+    /// Whether the job's handler had started running.
     pub had_begun: bool,
-    /// Whether the attempt that its start has counted is taken back.
+    /// Whether the started attempt is refunded.
     pub is_uncounted: bool,
-    /// What is charged to it now.
+    /// The job's updated charges.
     pub charges: Charges,
-    /// Whether it may be what took the node down, and is to be begun alone. A suspect stays one otherwise.
+    /// Whether the job becomes a crash suspect, which gets an exclusive run. If `false`, an
+    /// existing suspect remains one.
     pub is_suspect: bool,
-    /// The error that it shows from now on, if another one.
+    /// The job's new error, or `None` to keep the current one.
     pub error: Option<String>,
 }
 
@@ -215,13 +219,13 @@ impl Orphaned {
         self.error = Some(format!("{error} {times}"));
     }
 
-    /// What is on record beside its state.
+    /// Returns the cause to store with the new state.
     pub fn cause(&self) -> Option<Cause> {
         (self.state == JobState::Dead).then_some(Cause::Interrupted)
     }
 }
 
-/// The outcome that a row tells; `None` while its state is not final.
+/// Returns the outcome that a job's columns describe, or `None` if its state is not final.
 pub fn outcome(
     state: JobState,
     cause: Option<Cause>,
@@ -243,16 +247,17 @@ pub fn outcome(
     }
 }
 
-/// What it takes to insert a job, in the [units](super::limits::BATCH_UNITS_MAX) of a commit: most of what it waits
-/// for is a row of a few bytes.
+/// Returns the cost of inserting a job, in the [units](super::limits::BATCH_UNITS_MAX) of a commit.
+/// Prerequisites count little, because each is a row of a few bytes.
 pub fn insert_units(spec: &JobSpec) -> usize {
     1 + spec.arguments.len() / 1_024 + spec.terms.prerequisites().len() / 8
 }
 
-/// The generation after `previous` (0: there was none), not lower than `at_least`.
+/// Returns the generation after `previous`, or `at_least` if that is greater. `previous` is 0 for a
+/// new node.
 ///
 /// # Errors
-/// [`StoreError::Unusable`] when no database could hold it.
+/// Returns [`StoreError::Unusable`] if the generation is too large for a database to store.
 pub fn next_generation(previous: u64, at_least: Generation) -> StoreResult<Generation> {
     let next = Generation(previous).next().max(at_least);
     if next.0 > NUMBER_MAX {
@@ -264,8 +269,8 @@ pub fn next_generation(previous: u64, at_least: Generation) -> StoreResult<Gener
     Ok(next)
 }
 
-/// Returns a job's last error, given the text that the store keeps in its place. While the job is
-/// scheduled, that text is the reason for its snooze. It is cleared when the job leaves that state.
+/// Returns a job's last error, given the text of its error column. While the job is scheduled, that
+/// column holds the snooze reason instead, which is cleared when the job leaves that state.
 pub fn failure(state: JobState, text: Option<String>) -> Option<String> {
     text.filter(|_| state != JobState::Scheduled)
 }
@@ -288,7 +293,8 @@ mod tests {
         }
     }
 
-    /// What a lapse or a stop makes of a job, which suspects nobody.
+    /// Returns the expected changes after a lease expiry or a shutdown, which create no crash
+    /// suspects.
     fn orphaned(state: JobState, had_begun: bool, charges: (u32, u32), error: &str) -> Orphaned {
         let (crashes, lapses) = charges;
         Orphaned {

@@ -19,7 +19,7 @@ pub struct ReadFlow {
 }
 
 impl Request for ReadFlow {
-    /// The default, if the job is unknown.
+    /// The flow, or the default value if the job is unknown.
     type Response = StoredFlow;
 }
 
@@ -59,11 +59,11 @@ impl Default for StoredFlow {
 
 /// Ends the attempt of a running flow, and makes its next run due at once.
 ///
-/// The flow gets the new arguments, and loses its steps, version, progress, attempts and charges. It
-/// keeps its id, its keys and its place in them, its parent and its unread signals. It also keeps the
-/// ids of the newest [`UNREAD_SIGNALS_MAX`](super::limits::UNREAD_SIGNALS_MAX) received signals, so
-/// that their repeats are recognised. Its compensations are dropped, and its children become
-/// independent jobs.
+/// The flow gets the new arguments, and loses its steps, version, progress, attempts and charges.
+/// It keeps its id, its keys and its position in them, its parent and its unread signals. It also
+/// keeps the ids of the newest [`UNREAD_SIGNALS_MAX`](super::limits::UNREAD_SIGNALS_MAX) received
+/// signals, so that duplicates are recognised. Its compensations are dropped, and its children
+/// become independent jobs.
 #[derive(Clone, Debug)]
 pub struct Continue {
     /// The claim under which the flow runs.
@@ -75,7 +75,8 @@ pub struct Continue {
 }
 
 impl Continue {
-    /// Returns the response if the request changes nothing, for a flow that is in `run`.
+    /// Returns the response if the request must change nothing, or `None` if it applies. `run` is
+    /// the flow's current run.
     pub fn refusal(&self, run: u32, is_owner: bool, is_cancelled: bool) -> Option<Continued> {
         if run > self.run {
             Some(Continued::Done)

@@ -47,7 +47,7 @@ pub enum JobStatus {
     Cancelled,
 }
 
-/// Where a job in the state `Scheduled` or `Failed` stands with its due time.
+/// Whether a job in the state `Scheduled` or `Failed` is ready to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// The due time has passed, or a limit has parked the job.

@@ -24,21 +24,22 @@ pub struct SaveStep {
     pub claim: Claim,
     /// The name of the step.
     pub name: Arc<str>,
-    /// What to store.
+    /// The content of the step.
     pub value: StepValue,
     /// The children or the compensation that are stored together with a new step.
     pub jobs: Vec<NewJob>,
-    /// What `jobs` are to the step's job.
+    /// The relation of `jobs` to the flow.
     pub tie: Tie,
-    /// The node that [claims](NewJob::claim) children, as in an [`Insert`]. They stay unclaimed if it has no
-    /// lease, or the step [cannot claim](Self::may_claim). A store may also leave them unclaimed.
+    /// The node that [claims](NewJob::claim) the children, as in an [`Insert`]. The children stay
+    /// unclaimed if the node has no lease, or the step [cannot claim](Self::may_claim). A store is
+    /// also free to leave them unclaimed.
     pub owner: Option<Owner>,
     /// Whether the running attempt counts as the job's first from now on.
     pub renews_attempts: bool,
-    /// The version of the handler, which is stored as the flow's together with a new step.
+    /// The handler's version. If the step is new, this is stored as the flow's version.
     pub version: Option<u32>,
-    /// The names of steps that are deleted together with the storing of a new step. Signals that they
-    /// have received count as received by the new step, so a rewind that discards it restores them.
+    /// The names of steps to delete if this step is new. Their received signals then count as
+    /// received by this step, so a rewind that discards this step restores the signals.
     pub forgets: Vec<Arc<str>>,
     /// How long the step's work ran, for operators.
     pub ran_ms: Option<u64>,
@@ -63,8 +64,8 @@ impl SaveStep {
         }
     }
 
-    /// Returns `true` if the step has children, and none has a serial key. Whether such a child may pass
-    /// a [hold](super::unwinding) is known only after its insert.
+    /// Returns `true` if the step has children, and none has a serial key. Whether a child with a
+    /// serial key may bypass a [hold](super::unwinding) is known only after it is inserted.
     pub fn may_claim(&self) -> bool {
         let is_serial = |job: &NewJob| job.spec.terms.serial.is_some();
         self.tie != Tie::Undo && !self.jobs.is_empty() && !self.jobs.iter().any(is_serial)
@@ -75,12 +76,13 @@ impl SaveStep {
         self.tie == Tie::Undo && !self.jobs.is_empty()
     }
 
-    /// Returns the node that claims children if it has a lease.
+    /// Returns the node that should claim the children, provided that its lease is live.
     pub fn claimant(&self) -> Option<&Owner> {
         self.owner.as_ref().filter(|_| self.may_claim())
     }
 
-    /// Returns the insert of the children, given the [claimant](Self::claimant) if that has a lease.
+    /// Returns the request that inserts the children. Pass the [claimant](Self::claimant) only if
+    /// its lease is live.
     pub fn insert(&self, claimant: Option<&Owner>) -> Insert {
         let unclaimed = |job: &NewJob| NewJob { claim: false, start: false, ..job.clone() };
         match claimant {
@@ -112,13 +114,14 @@ impl Request for SaveStep {
     type Response = Saved;
 }
 
-/// What a store has done with a step.
+/// The outcome of a [`SaveStep`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Saved {
     /// The result or the sleep is stored.
     Stored,
-    /// This request has stored the step, and has claimed at least one child. Each child has an entry.
+    /// This request has stored the step, and has claimed at least one child. The list has one
+    /// outcome per child.
     Claimed(Vec<Inserted>),
     /// The result or the sleep is stored, but the job has been cancelled and must begin no further step.
     Last,
@@ -224,10 +227,11 @@ pub struct StepRecord {
     pub result: Option<Arc<str>>,
     /// The remaining time of a sleep or of an open wait's timeout, which is zero once it is over.
     pub wakes_in: Option<Duration>,
-    /// What an open wait waits for, each as `signal NAME` or `children STEP`. Empty for other steps.
+    /// The sources of an open wait, each as `signal NAME` or `children STEP`. Empty for other
+    /// steps.
     pub awaits: Vec<String>,
-    /// Why the step has no result: the error that the handler has dealt with, or that a step with a
-    /// compensation began and has not finished.
+    /// The reason why the step has no result. Either the step failed and the handler dealt with the
+    /// error, or the step has a compensation and was started but not finished.
     pub error: Option<String>,
 }
 

@@ -10,7 +10,8 @@ use crate::id::JobId;
 
 /// Finds unfinished jobs that have an error, jobs behind a serial key, and dead compensations.
 ///
-/// A job that keeps failing is in a backoff, queued or claimed. All three are read from one snapshot.
+/// A job that keeps failing is either in backoff, queued or claimed. All three sets are read from
+/// one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindStuck {
     /// Only errors that contain this text are returned.
@@ -19,19 +20,21 @@ pub struct FindStuck {
     pub behind_for: Duration,
     /// The lanes whose waiting jobs are read.
     pub lanes: Vec<Lane>,
-    /// The most jobs to read in each lane of the queued ones, of those that are due next, of the halted
-    /// ones, and of those behind a key.
+    /// The maximum number of jobs to read per lane from each of four sets: queued, due next,
+    /// halted, and waiting for a serial key.
     pub depth: usize,
     /// The most claimed and running jobs to read, whatever their lane.
     pub held_max: usize,
-    /// The most failed, dead and cancelled jobs to read, newest first. Sleeping flows hide none of these.
+    /// The maximum number of failed, dead and cancelled jobs to read, newest first. Sleeping flows
+    /// do not count towards this limit, so they cannot hide these jobs.
     pub failed_max: usize,
-    /// The most compensations to read of those that have ever died, newest first.
+    /// The maximum number of compensations to read from the list of those that have ever died,
+    /// newest first.
     pub compensations_max: usize,
 }
 
 impl Request for FindStuck {
-    /// In no particular order. A job may be listed twice.
+    /// The jobs, in no particular order. A job may be listed twice.
     type Response = Vec<Suspect>;
 }
 
@@ -40,27 +43,27 @@ impl Request for FindStuck {
 pub struct Suspect {
     /// The job's id.
     pub job: JobId,
-    /// The id of its lane.
+    /// The id of the job's lane.
     pub lane: i64,
-    /// The attempts that it has used.
+    /// The number of attempts that the job has used.
     pub attempts: u32,
-    /// Whether it is in the state `Failed`.
+    /// Whether the job is in the state `Failed`.
     pub backs_off: bool,
-    /// Whether it was found behind a serial key.
+    /// Whether the job was found waiting for its serial key.
     pub is_behind: bool,
-    /// Why it waits for an operator, if it does.
+    /// The reason why the job waits for an operator, if it does.
     pub stop: Option<Stop>,
-    /// Its tenant and serial key.
+    /// The job's tenant and serial key.
     pub key: Option<Position>,
-    /// Its error, if that contains the [text](FindStuck::text).
+    /// The job's error, if it contains the [text](FindStuck::text).
     pub error: Option<Arc<str>>,
 }
 
 /// Why a [`Suspect`] waits for an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// It is a halted flow.
+    /// The job is a halted flow.
     Halted,
-    /// It is a dead compensation.
+    /// The job is a dead compensation.
     DeadCompensation,
 }

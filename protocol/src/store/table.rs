@@ -76,12 +76,12 @@ use crate::id::{FencingToken, Generation, HandlerName, JobId, NodeId, Owner, Que
 use crate::job::{Cause, Claim, ClaimedJob, Disposition, JobSpec, JobState};
 use crate::time::micros;
 
-/// What answers a request at once.
+/// Executes a request synchronously.
 pub trait Apply<R: Request> {
-    /// Does what `request` asks, at the time `now`.
+    /// Executes `request` at the time `now`.
     ///
     /// # Errors
-    /// As the request says; nothing has changed then.
+    /// Returns the errors documented on the request. A failed request changes nothing.
     fn apply(&mut self, now: StoreTime, request: &R) -> StoreResult<R::Response>;
 }
 
@@ -90,7 +90,7 @@ pub trait Apply<R: Request> {
 pub struct JobTable {
     crash_rule: CrashRule,
     id: StoreId,
-    /// The mesh whose store it is.
+    /// The name of the mesh that the store belongs to.
     mesh: Option<String>,
     nodes: BTreeMap<NodeId, LeaseRow>,
     /// Boxed, because rows are large and every change takes one out and puts it back.
@@ -102,11 +102,11 @@ pub struct JobTable {
     sets: BTreeMap<HandlersDigest, HandlerSet>,
     /// The registrations of each handler, oldest first.
     defaults: BTreeMap<HandlerName, Vec<(Owner, HandlerDefaults)>>,
-    /// Of each node's newest generation.
+    /// The handlers of each node's newest generation.
     handlers: BTreeMap<NodeId, HandlerSet>,
-    /// Handlers that the node's newest generation runs at once.
+    /// The number of slots of each node's newest generation.
     slots: BTreeMap<NodeId, u32>,
-    /// How leases end of which that is known.
+    /// The lease ends that nodes have declared in advance.
     foretold: BTreeMap<NodeId, LeaseEnd>,
     /// One entry for each lease that has not ended.
     notes: BTreeMap<NodeId, node_notes::NodeNotes>,
@@ -116,86 +116,86 @@ pub struct JobTable {
     states: BTreeMap<super::turns::StateKey, super::turns::State>,
     /// Each parcel with the time at which it was stored, by sender and number.
     parcels: BTreeMap<(NodeId, i64), (u64, super::relay::StoredParcel)>,
-    /// Counts starts.
+    /// The number of starts so far.
     starts: u64,
-    /// Since when queues are paused, by the time of day.
+    /// The wall-clock time at which each paused queue was paused.
     paused: BTreeMap<QueueName, u64>,
-    /// Queued, by affinity, handler and queue.
+    /// The queued jobs, by affinity and lane.
     due_of: BTreeMap<(NodeId, HandlerQueue), DueSet>,
-    /// Queued, by handler and queue.
+    /// The queued jobs, by lane.
     due: BTreeMap<HandlerQueue, DueSet>,
-    /// Queued, and suspected of crashing a node.
+    /// The queued crash suspects.
     suspects: BTreeSet<u64>,
     /// The affinity of each queued job that has a key.
     keyed: BTreeMap<u64, NodeId>,
-    /// Whose turn it is at claims.
+    /// The rotation that decides which tenant a claim serves next.
     turns: ClaimTurns,
-    /// Scheduled and failed, by handler and queue, and by when they become due.
+    /// The scheduled and failed jobs, by lane and due time.
     later: BTreeMap<HandlerQueue, BTreeSet<(DueTime, u64)>>,
-    /// Claimed and running, by the node that holds them.
+    /// The claimed and running jobs, by owner.
     held: BTreeMap<NodeId, BTreeSet<u64>>,
-    /// Final, by the time of their end.
+    /// The finished jobs that no dependant needs, by completion time.
     finished: BTreeSet<(u64, u64)>,
-    /// Dead, in the same order, including those that others still wait for.
+    /// The dead jobs by completion time, including those that a dependant still needs.
     dead: BTreeSet<(u64, u64)>,
     /// The shared row of the overview.
     census: super::census::CensusRow,
-    /// Those that expire, for they have not begun, by when they do.
+    /// The unstarted jobs that can expire, by expiry time.
     expiring: BTreeSet<(DueTime, u64)>,
-    /// Those with a unique key that are not final.
+    /// The unfinished job that holds each unique key.
     unique: HashMap<UniqueKey, u64>,
-    /// Those with a serial key that are not final: the one that is behind nobody, then the others in their
-    /// order.
+    /// The unfinished jobs of each serial key: the front job, then the others in insertion order.
     serial: BTreeMap<SerialKey, BTreeSet<(bool, u64)>>,
     /// The unfinished timers of each actor.
     timers: BTreeMap<SerialKey, BTreeSet<u64>>,
-    /// Those that are behind or parked, by handler and queue.
+    /// The jobs that wait for other jobs or are parked, by lane.
     behind: BTreeMap<HandlerQueue, BTreeSet<u64>>,
-    /// Who waits for whom.
+    /// The dependency edges between jobs.
     edges: Edges,
     /// The mesh-wide limits, and the jobs that they have parked.
     gates: Gates,
     bursts: Bursts,
     /// The jobs with a mailbox or a parent that have finished or stopped running in this request.
     unsettled_mail: BTreeSet<u64>,
-    /// The receivers and numbers of signals to unique keys. Those of deleted signals are dropped before the map grows.
+    /// The receiver and entry number of each signal sent to a unique key. Entries of deleted
+    /// signals are removed before the map grows.
     keyed_signals: HashMap<String, (u64, u64)>,
     /// See [`take_mail`](Self::take_mail).
     mail_notices: Vec<(JobId, u32)>,
     unwindings: Unwindings,
     /// The lowest token that a claim gets. It rises at a [failover](Self::fail_over).
     token_floor: u64,
-    /// The nodes that have registered since commits were last found lost, if they ever were. The
-    /// leases of all other nodes are void.
+    /// The nodes that have registered since the last loss of commits, or `None` if no commit was
+    /// ever lost. After a loss, the leases of all other nodes are void.
     registered_since_loss: Option<BTreeSet<NodeId>>,
     /// The jobs whose rows have been written, if the simulator has asked for them.
     written: Option<Vec<JobId>>,
 }
 
-/// How a job stands: what fences every write to it.
+/// A job's state and ownership, which fence every write to the job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Its state.
+    /// The job's state.
     pub state: JobState,
-    /// The node that holds it, while it is claimed or running.
+    /// The job's owner, while the job is claimed or running.
     pub owner: Option<NodeId>,
-    /// The token that a write to it must name.
+    /// The token that a write to the job must carry.
     pub token: FencingToken,
-    /// Whether somebody has cancelled it.
+    /// Whether the job has been cancelled.
     pub is_cancelled: bool,
-    /// Crashes that are charged to it.
+    /// The number of crashes charged to the job.
     pub crashes: u32,
-    /// The newer job of its debounce key that has replaced it.
+    /// The newer job of the same debounce key that has replaced this one.
     pub replaced_by: Option<JobId>,
 }
 
 impl JobTable {
-    /// An empty table called `id`, which treats crashed jobs by `crash_rule`.
+    /// Creates an empty table with the store id `id`, which applies `crash_rule` to crashed jobs.
     pub fn new(id: StoreId, crash_rule: CrashRule) -> Self {
         Self { crash_rule, id, ..Self::default() }
     }
 
-    /// Who holds a job, by which token, and in which state.
+    /// Returns a job's state, owner and token.
     pub fn standing_of(&self, job: &JobId) -> Option<Standing> {
         let row = self.rows.get(self.seqs.get(job)?)?;
         let held = matches!(row.state, JobState::Claimed | JobState::Running);
@@ -225,7 +225,8 @@ impl JobTable {
         inserted
     }
 
-    /// Cancels a job if it is unfinished. Returns its node if it is running, and so is only marked.
+    /// Cancels an unfinished job, or returns `None` if there is no such job. A running job is only
+    /// marked, and its node is returned.
     fn cancel(&mut self, now: StoreTime, id: &JobId) -> Option<Option<NodeId>> {
         let is_live = |row: &Row| !row.state.is_final();
         let cancel = |row: &mut Row| {
@@ -338,7 +339,7 @@ impl JobTable {
         }
     }
 
-    /// The job that has the unique key of `spec`.
+    /// Returns the job that holds the unique key of `spec`.
     fn holder(&self, spec: &JobSpec) -> Option<&Row> {
         let key = (spec.handler.clone(), spec.tenant.clone(), spec.terms.unique.clone()?);
         self.rows.get(self.unique.get(&key)?).map(Box::as_ref)
@@ -426,7 +427,7 @@ impl JobTable {
         self.registered_since_loss.as_ref().is_some_and(|nodes| !nodes.contains(node))
     }
 
-    /// Changes a row that `owner` holds unstarted by the claim.
+    /// Changes a job's row if `owner` holds the job under `claim` and has not started it.
     fn change_unstarted<T>(
         &mut self,
         owner: &Owner,
@@ -443,7 +444,7 @@ impl JobTable {
         self.change_if(&claim.job, unstarted, change)
     }
 
-    /// Changes the row of `job` if it is there and as `expected`.
+    /// Changes the row of `job` if it exists and satisfies `expected`.
     fn change_if<T>(
         &mut self,
         job: &JobId,
@@ -502,7 +503,7 @@ impl JobTable {
         }
     }
 
-    /// Takes a row out of the table and of every order.
+    /// Removes a row from the table and from all indexes.
     fn take(&mut self, seq: u64) -> Option<Box<Row>> {
         let row = self.rows.remove(&seq)?;
         self.note_write(&row);
@@ -554,7 +555,7 @@ impl JobTable {
         Some(row)
     }
 
-    /// Puts a row into the table and the orders of its state.
+    /// Adds a row to the table and to the indexes for its state.
     fn put(&mut self, seq: u64, mut row: Box<Row>) {
         row.is_parked &= matches!(row.state, JobState::Scheduled | JobState::Failed);
         self.counts.set(row.state, self.counts.of(row.state) + 1);
@@ -607,8 +608,8 @@ impl JobTable {
         self.rows.insert(seq, row);
     }
 
-    /// Forgets the finished jobs beyond [`REMEMBERED_MAX`] whose completion is furthest from now.
-    /// After the clock has been set back, the oldest jobs have the latest times.
+    /// Evicts finished jobs until at most [`REMEMBERED_MAX`] remain. The completion time furthest
+    /// from now goes first, because the oldest jobs have future times after the clock is set back.
     fn forget_excess(&mut self, now: StoreTime) {
         while self.finished.len() > REMEMBERED_MAX
             && let (Some(&first), Some(&last)) = (self.finished.first(), self.finished.last())
@@ -628,7 +629,7 @@ impl JobTable {
     }
 }
 
-/// A job as the store gives it out.
+/// Returns `spec` without its prerequisites, which is the form that the store returns.
 fn without_prerequisites(spec: &Arc<JobSpec>) -> Arc<JobSpec> {
     if spec.terms.after.is_none() {
         return spec.clone();

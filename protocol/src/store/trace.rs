@@ -8,7 +8,7 @@ use super::requests::Request;
 use crate::id::JobId;
 use crate::job::JobState;
 
-/// Reads the times of a job's steps that a replay does not need.
+/// Reads the timing of a job's steps, which only traces need.
 #[derive(Clone, Debug)]
 pub struct ReadStepTimes {
     /// The job.
@@ -16,7 +16,7 @@ pub struct ReadStepTimes {
 }
 
 impl Request for ReadStepTimes {
-    /// By the name of the step.
+    /// The times, by step name.
     type Response = BTreeMap<Arc<str>, StepTimes>;
 }
 
@@ -42,12 +42,12 @@ pub struct ReadTies {
 }
 
 impl Request for ReadTies {
-    /// Oldest first.
+    /// The entries, oldest first.
     type Response = Vec<Tied>;
 }
 
-/// Finds the steps of a flow that have [busy](super::unwinding) descendants, among the nearest
-/// [`TRACED_DESCENDANTS_MAX`](super::limits::TRACED_DESCENDANTS_MAX).
+/// Finds the steps of a flow that have [busy](super::unwinding) descendants. Only the nearest
+/// [`TRACED_DESCENDANTS_MAX`](super::limits::TRACED_DESCENDANTS_MAX) descendants are checked.
 #[derive(Clone, Debug)]
 pub struct FindBusySteps {
     /// The flow.
@@ -59,10 +59,11 @@ impl Request for FindBusySteps {
     type Response = BTreeSet<Source>;
 }
 
-/// Finds the flow whose compensation a job is.
+/// Finds the flow that a job compensates.
 ///
-/// A derived id has the timestamp of the flow's id, so this needs no index of its own. A database checks
-/// at most [`TRACED_MAIL_MAX`](super::limits::TRACED_MAIL_MAX) jobs with that timestamp.
+/// A compensation's id has the same timestamp as its flow's id, so no extra index is needed. A
+/// database checks at most [`TRACED_MAIL_MAX`](super::limits::TRACED_MAIL_MAX) jobs with that
+/// timestamp.
 #[derive(Clone, Debug)]
 pub struct FindCompensated {
     /// The job that may be a compensation.
@@ -85,7 +86,7 @@ impl Request for FindCompensated {
     type Response = Option<JobId>;
 }
 
-/// A signal, a child or a compensation.
+/// A mailbox entry in a trace: a signal, a child or a compensation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tied {
     /// The source that the entry belongs to.
@@ -100,7 +101,7 @@ pub struct Tied {
     pub is_read: bool,
     /// Whether this is an unfinished child that is cancelled with its parent.
     pub is_attached: bool,
-    /// The state of a child. A deleted child has that of its outcome.
+    /// The child's state. For a deleted child, it is derived from the stored outcome.
     pub state: Option<JobState>,
     /// Whether the child is a halted flow.
     pub is_halted: bool,

@@ -1,4 +1,4 @@
-//! The requests of *turns*, in which one attempt handles several jobs of a serial key.
+//! The requests for *serial chunks*, in which one attempt handles several jobs of a serial key.
 //!
 //! The *leader* is the running job at the front of the key, and its claim is the lock of the whole key.
 //! The *followers* behind it are never claimed. They are read, handled, and finished in the leader's
@@ -27,23 +27,25 @@ impl StateKey {
     }
 }
 
-/// Returns `true` if `job` can run in the turn of `leader`. One that the store has to check when it starts
-/// takes a turn of its own.
+/// Returns `true` if `job` can run as a follower of `leader`. A job that the store has to check at
+/// its start can only be a leader.
 pub fn may_follow(leader: &JobSpec, job: &JobSpec) -> bool {
     !job.terms.at_most_once && job.terms.expires.is_none() && job.terms.queue == leader.terms.queue
 }
 
-/// The text that is stored under a key. The default is that of a key without one.
+/// The versioned text stored under a key. The default value stands for a key without a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Identifies the write, or is 0. It is random, so it cannot recur after a deletion or lost commits.
+    /// Identifies the write, or is 0 if there is no record. It is random, so it cannot recur after
+    /// a deletion or lost commits.
     pub version: i64,
     /// The text, which stores do not interpret.
     pub record: Option<Arc<str>>,
 }
 
 impl State {
-    /// Returns the state that has `record`. It keeps the version if nothing changes.
+    /// Returns the state with `record` as its text. The version stays the same if the text is
+    /// unchanged.
     #[must_use]
     pub fn with(&self, record: Option<Arc<str>>, random: i64) -> Self {
         let version = match &record {
@@ -55,13 +57,13 @@ impl State {
     }
 }
 
-/// Reads the state of a key, and the jobs that are next behind its front.
+/// Reads the keyed state of a serial key, and the followers behind its front job.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReadTurn {
     /// The key.
     #[serde(flatten)]
     pub key: StateKey,
-    /// The version that the caller has, whose record is then left out.
+    /// The version that the caller has cached. If it is current, the response omits the record.
     pub known: i64,
     /// The maximum number of followers.
     pub max: usize,
@@ -75,13 +77,14 @@ impl ReadTurn {
 }
 
 impl Request for ReadTurn {
-    /// The followers are in order. They end before the first job that waits for anything but the key, is
-    /// under a mesh-wide limit, or would exceed [`CHUNK_BYTES_MAX`](super::limits::CHUNK_BYTES_MAX).
-    /// A key with a [hold](super::unwinding) has none.
+    /// The keyed state, and the followers in order. The list stops at the first job that waits for
+    /// anything but the key, is under a mesh-wide limit, or would exceed
+    /// [`CHUNK_BYTES_MAX`](super::limits::CHUNK_BYTES_MAX). A key with a [hold](super::unwinding)
+    /// has no followers.
     type Response = (State, Vec<Arc<JobSpec>>);
 }
 
-/// Finishes a leader and its followers and replaces a state, all or nothing.
+/// Atomically finishes a leader and its followers, and replaces a keyed state.
 #[derive(Clone, Debug, Default)]
 pub struct CommitTurn {
     /// The leader and its result. Without one, only the state's version fences the request.
@@ -96,16 +99,17 @@ impl Request for CommitTurn {
     type Response = Committed;
 }
 
-/// What a store has done with a turn.
+/// The outcome of a [`CommitTurn`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Committed {
-    /// The turn is committed, by this request or by an earlier copy of it.
+    /// The chunk is committed, by this request or by an earlier copy of it.
     Done {
-        /// The followers that were cancelled meanwhile. A turn with a change has none.
+        /// The followers that were cancelled meanwhile. Always empty if the request has a `change`.
         skipped: Vec<JobId>,
     },
-    /// The state has another version, or a follower that has changed it was cancelled.
+    /// The keyed state has a different version, or a follower that contributed to the change was
+    /// cancelled.
     Conflict,
     /// The leader no longer runs under its claim.
     NotOwner,

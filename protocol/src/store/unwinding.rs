@@ -5,17 +5,18 @@
 //! [to its parent](super::mailbox::Source::ADOPTED). If the flow has compensations, each descendant that
 //! has not succeeded is marked as *undone* in its own row, and can never be retried.
 //!
-//! Three kinds of records order the rest. They outlive the rows of their jobs, so deleting a finished
-//! job changes nothing.
+//! Three kinds of records order the remaining work. They outlive the rows of their jobs, so
+//! deleting a finished job changes nothing.
 //!
-//! - The *undo waits* of a flow list the descendants that it waits for, and then its
-//!   compensations. A job leaves these lists once it has finished and its own list is empty. A
-//!   compensation is blocked until it is first in the list, which is its *turn*.
-//! - A *hold* keeps the other jobs of a flow's serial key behind. It is taken
-//!   [while the flow runs](super::SaveStep::takes_hold), so there is no gap after the flow's end. It is
-//!   released once the flow has finished and its list is empty.
-//! - The *undoers* are the unfinished compensations whose turn has come, and the children of undoers.
-//!   They [pass](next_front) holds and blocked jobs, either of which may be waiting for them.
+//! - The *undo waits* of a flow list the descendants that it waits for, and then its compensations.
+//!   A job leaves these lists once it has finished and its own list is empty. A compensation is
+//!   blocked until it is first in the list.
+//! - A *hold* blocks the other jobs of a flow's serial key. It is taken
+//!   [while the flow runs](super::SaveStep::takes_hold), so there is no gap when the flow finishes.
+//!   It is released once the flow has finished and has no undo waits.
+//! - The *undoers* are the unfinished compensations that have been unblocked, and the children of
+//!   undoers. They [overtake](next_front) holds and blocked jobs, either of which may be waiting
+//!   for them.
 //!
 //! A descendant is *busy* if it runs, has undo waits, or has compensations that are not enqueued yet. A
 //! flow that unwinds waits for its busy descendants, if it has compensations or a hold. A flow that has a
@@ -26,14 +27,15 @@
 pub struct Place {
     /// The job's position in the order of insertion.
     pub seq: u64,
-    /// Whether the job waits for a prerequisite, or for its turn as a compensation.
+    /// Whether the job waits for a prerequisite, or is a compensation that is not next yet.
     pub is_blocked: bool,
 }
 
 /// Returns the job that replaces the `front` of a serial key, if any, given the oldest job `behind` it
 /// and the key's oldest `undoer`.
 ///
-/// On a key that makes progress, an undoer waits like any job, because it may undo an earlier one.
+/// If the key is neither held nor blocked, an undoer waits like any other job, because it may have
+/// to undo a job ahead of it.
 pub fn next_front(
     front: Option<Place>,
     behind: Place,

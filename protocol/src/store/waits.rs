@@ -15,7 +15,8 @@ use crate::id::{HandlerName, JobId, NodeId, QueueName};
 use crate::job::JobState;
 use crate::obstacle::Obstacle;
 
-/// Reads what scheduled, queued and failed jobs wait for, apart from their due time and a free slot.
+/// Reads why scheduled, queued and failed jobs cannot start, apart from their due time and a free
+/// slot.
 #[derive(Clone, Debug)]
 pub struct ReadWaits {
     /// The ids of the jobs.
@@ -38,12 +39,12 @@ pub enum Wait {
     },
     /// Another job of the same serial key is ahead.
     SerialKey {
-        /// The job that is first in the key, or the job that the undoing of an earlier flow waits for.
+        /// The front job of the key, or the job that an earlier flow's unwinding waits for.
         job: JobId,
     },
     /// Another job of the same debounce key has replaced the job, or has to finish first.
     Debounce {
-        /// The job that runs in its place, or else the job that is ahead.
+        /// The job that has replaced this one, or else the job that is ahead of it.
         job: JobId,
     },
     /// The job's queue is paused.
@@ -73,7 +74,8 @@ pub enum Wait {
         /// The job's limit key, tenant, queue or handler.
         name: String,
     },
-    /// A node skips such jobs. The node reports this itself, so it is not in the response to [`ReadWaits`].
+    /// A node currently skips jobs like this one. The node reports this itself, so it is not in the
+    /// response to [`ReadWaits`].
     Node {
         /// The name of the node.
         node: NodeId,
@@ -91,8 +93,8 @@ impl Wait {
             .filter(|event| event.starts_with("signal `") || event.starts_with("children of `"))
     }
 
-    /// Returns the obstacles to a job in `queue` that `nodes` report, each for the first node that has
-    /// it. Only the owner matters for a claimed job.
+    /// Returns the obstacles that `nodes` report for a job in `queue`. Each obstacle is listed
+    /// once, with the first node that reports it. For a claimed job, only its owner counts.
     pub fn of_nodes(
         job: &JobSummary,
         queue: Option<&QueueName>,
@@ -146,7 +148,8 @@ impl fmt::Display for Wait {
     }
 }
 
-/// What a store has found out about one job. Each field is set if the [`Wait`] of its name applies.
+/// The reasons why one job waits. Each field is set if the [`Wait`] variant of the same name
+/// applies.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "described by the variants of `Wait`")]
 pub struct Waits {

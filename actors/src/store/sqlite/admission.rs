@@ -1,8 +1,8 @@
-//! Empties the inbox in steps, and holds back the requests that have to see its jobs.
+//! Empties the inbox incrementally, and defers the requests that have to see its jobs.
 //!
-//! A request that [follows the inbox](super::operation::Operation::follows_inbox) runs only after the
-//! rows that were committed before it have become jobs. Other requests, such as lease renewals, run
-//! between the steps, so a large backlog cannot cost a node its lease.
+//! A request that [follows the inbox](super::operation::Operation::follows_inbox) runs only after
+//! the rows that were committed before it have become jobs. Other requests, such as lease renewals,
+//! run between the increments, so a large backlog cannot cost a node its lease.
 
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ impl Admission {
         !self.held.is_empty()
     }
 
-    /// Looks for new rows. After an error, the next look finds them.
+    /// Checks for new rows. Errors are ignored, because the next check finds the rows.
     pub(super) fn look(&mut self, database: &Database) {
         self.has_rows = matches!(database.newest_in_inbox(), Ok(Some(_)));
     }
@@ -94,9 +94,9 @@ impl Admission {
     }
 }
 
-/// Returns the oldest row that is left after one step.
+/// Admits one batch of rows, and returns the oldest remaining row.
 fn admit(database: &Database) -> StoreResult<Option<i64>> {
-    // Another process may have been first. Reading takes no write lock.
+    // Another process may have emptied the inbox. Checking for that takes no write lock.
     if database.newest_in_inbox()?.is_none() {
         return Ok(None);
     }

@@ -16,7 +16,8 @@ use super::operation::{Operation, Precedence, Reply};
 use super::operator::remove;
 use super::reads::state;
 
-/// If `?4` is not null, only jobs that are halted beyond that horizon are found.
+/// Selects a job that is not due yet. If `?4` is not null, the job must be halted, which means
+/// failed and due more than `?4` ms from now.
 const EARLY: &str = sql!("
     SELECT seq, priority, state = " SCHEDULED " AND has_steps, due_ms - iif(due_by = 0, ?2, ?3) FROM job_states
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND state IN (" SCHEDULED ", " FAILED ")

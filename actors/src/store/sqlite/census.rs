@@ -17,7 +17,8 @@ use super::operation::{Operation, Precedence, Reply};
 /// A sample ends early after this long, because its rows may be large or not cached.
 const SAMPLE_TIME: Duration = Duration::from_millis(5);
 
-/// Groups the first `?2` of some rows into the columns of a [`tally`]. The tenant counts if `?3`.
+/// Groups the first `?2` of the given rows into the columns of a [`tally`]. Also groups by tenant
+/// if `?3` is true.
 macro_rules! tallies {
     ($($rows:expr),*) => {
         concat!(
@@ -301,7 +302,7 @@ impl Operation for SampleArrivals {
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
         let sql = "SELECT coalesce(queue, 'default'), enqueued_ms FROM jobs WHERE seq = ?1";
         let mut read = tx.connection.prepare_cached(sql)?;
-        // A row that somebody has damaged is skipped.
+        // A damaged row is skipped.
         let arrival =
             |row: &Row<'_>| Ok(name(row, 0, QueueName::new).ok().zip(unsigned(row, 1).ok()));
         sample(&self.0, |seq| Ok(read.query_row([seq], arrival).optional()?.flatten())).map(Ok)

@@ -18,10 +18,11 @@ use super::jobs::lost;
 use super::operation::{Operation, Precedence, Reply};
 use super::whole::{BY_SEQ, claimed_job};
 
-// A claim finds the handlers of its node's set that have something due, then the first places of
-// each, merges these, and reads and changes each row by its key, in one transaction that nobody else
-// writes beside. `UPDATE .. WHERE seq IN (SELECT ..) RETURNING` fills two ephemeral tables: it was
-// measured at 2.7 times the cost for a claim of one job, and is no cheaper at 256.
+// A claim runs in one exclusive write transaction. It finds the node's handlers that have due jobs,
+// merges the first sort keys of each handler, and then reads and updates each row by primary key.
+//
+// `UPDATE .. WHERE seq IN (SELECT ..) RETURNING` would fill two ephemeral tables. It was measured
+// at 2.7 times the cost for a claim of one job, and is no cheaper at 256.
 pub(super) const HANDLERS_LATER: &str = sql!("
     SELECT h.handler FROM handler_sets h WHERE h.digest = ?1 AND (EXISTS (
         SELECT 1 FROM job_states s INDEXED BY later
@@ -93,7 +94,8 @@ fn claim_due(tx: &Tx<'_>, request: &ClaimDue) -> rusqlite::Result<Reply<ClaimAnd
     Ok(Ok(Claimed { left: tx.turns.borrow_mut().end_claim(), ..claimed }))
 }
 
-/// Queues the scheduled and failed jobs of these handlers whose time has come, but for those of paused queues.
+/// Queues the scheduled and failed jobs of the handler set that are now due, except in paused
+/// queues.
 fn promote(tx: &Tx<'_>, set: i64) -> rusqlite::Result<()> {
     let now = ClockKind::ALL.map(|clock| number(tx.now.by(clock)));
     let [unix_ms, steady_ms] = now;
@@ -111,7 +113,7 @@ fn promote(tx: &Tx<'_>, set: i64) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// The first column of each row.
+/// Returns the first column of each row.
 fn column(tx: &Tx<'_>, sql: &str, of: impl Params) -> rusqlite::Result<Vec<i64>> {
     tx.connection.prepare_cached(sql)?.query_map(of, |row| row.get(0))?.collect()
 }

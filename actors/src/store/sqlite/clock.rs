@@ -20,13 +20,13 @@ use crate::runtime::process;
 use crate::store::StoreClock;
 use crate::store::limits::{CLOCK_LOOK_EVERY_MS, CLOCK_RECORD_EVERY_MS};
 
-/// The clocks as one connection reads them.
+/// One connection's view of the store's clocks.
 pub(super) struct SteadyClock {
     source: StoreClock,
     run: Option<String>,
-    /// By how much the steady clock is ahead of the uptime.
+    /// The offset of the monotonic clock from the uptime.
     ahead_ms: Cell<u64>,
-    /// The uptime when the record was looked at last.
+    /// The uptime at which the stored reading was last checked.
     looked_ms: Cell<Option<u64>>,
     seen: Cell<Option<Edition>>,
     is_restored: Cell<bool>,
@@ -34,7 +34,7 @@ pub(super) struct SteadyClock {
 }
 
 impl SteadyClock {
-    /// Goes on from the reading in the database.
+    /// Creates a clock that continues from the reading in the database.
     pub(super) fn open(source: StoreClock, connection: &Connection) -> rusqlite::Result<Self> {
         let (run, last) = (process::machine_run(), recorded(connection)?);
         let (uptime_ms, unix_ms) = (source.uptime_ms(), source.unix_ms());
@@ -50,24 +50,25 @@ impl SteadyClock {
         })
     }
 
-    /// The time.
+    /// Returns the current time on both clocks.
     pub(super) fn now(&self) -> StoreTime {
         let steady_ms = self.source.uptime_ms().saturating_add(self.ahead_ms.get());
         StoreTime { unix_ms: self.source.unix_ms(), steady_ms }
     }
 
-    /// Whether an older edition of the database was seen after a newer one.
+    /// Returns whether an older edition of the database was seen after a newer one.
     pub(super) fn is_restored(&self) -> bool {
         self.is_restored.get()
     }
 
-    /// Whether a newer meshwork was seen to have changed the tables.
+    /// Returns whether a newer version of meshwork has migrated the tables.
     pub(super) fn is_taken_over(&self) -> bool {
         self.is_taken_over.get()
     }
 
-    /// Looks at the record now and then, and records a reading, in a transaction that may write. Where
-    /// another process of this run of the machine was first, this one goes on from its reading.
+    /// Periodically checks the stored reading and writes a new one. Requires a write transaction.
+    ///
+    /// If another process has stored a reading since boot, this clock continues from that reading.
     pub(super) fn record(&self, connection: &Connection) -> rusqlite::Result<()> {
         let uptime_ms = self.source.uptime_ms();
         let within = |then: u64, ms: u64| uptime_ms.saturating_sub(then) < ms;
@@ -114,7 +115,8 @@ fn recorded(connection: &Connection) -> rusqlite::Result<Option<ClockReading>> {
         .optional()
 }
 
-/// Which state of which store a file has. Of one store the readings only grow.
+/// Identifies a version of a database file by its store id and its number of clock readings. For a
+/// given store, that number never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Edition {
     store: i64,
@@ -122,7 +124,7 @@ pub(super) struct Edition {
 }
 
 impl Edition {
-    /// As the log has it.
+    /// Reads the current edition, including changes in the write-ahead log.
     fn of(connection: &Connection) -> rusqlite::Result<Option<Self>> {
         connection
             .prepare_cached("SELECT id, readings FROM store")?
@@ -130,7 +132,7 @@ impl Edition {
             .optional()
     }
 
-    /// Of the database's file alone, without what is still in its log.
+    /// Reads the edition from the main database file, ignoring the write-ahead log.
     pub(super) fn in_file(path: &Path, layout: Layout) -> InFile {
         match Self::read_file(path, layout) {
             Ok(Some(edition)) => InFile::Edition(edition),
@@ -141,14 +143,14 @@ impl Edition {
     }
 
     fn read_file(path: &Path, layout: Layout) -> rusqlite::Result<Option<Self>> {
-        // By SQLite, which closes the file without a loss of the locks that other connections of this
-        // process hold on it.
+        // The file is opened through SQLite, which can close it without dropping the locks that
+        // this process's other connections hold.
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
             | OpenFlags::SQLITE_OPEN_URI
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let file = rusqlite::Connection::open_with_flags(uri_without_log(path), flags)?;
-        // A checkpoint may have written how many pages there are before it has written them all. To
-        // SQLite that is damage, unless one says that one is about to mend it.
+        // A checkpoint may write the page count before it has written all pages. SQLite reports
+        // that as corruption unless the schema is writable.
         file.set_db_config(DbConfig::SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
         let table = if layout == Layout::Own { "store" } else { "meshwork_store" };
         let has_record = "SELECT count(*) FROM pragma_table_info(?1) WHERE name = 'readings'";
@@ -158,7 +160,7 @@ impl Edition {
         Self::of(&Connection::new(file, layout))
     }
 
-    /// Whether a file that was at `before` can have come to `now` by what is written to it.
+    /// Returns whether normal writes can take a file from edition `before` to edition `now`.
     pub(super) fn may_follow(now: Option<Self>, before: Option<Self>) -> bool {
         match (now, before) {
             (_, None) => true,
@@ -170,22 +172,23 @@ impl Edition {
     }
 }
 
-/// What the file of a database says of its edition.
+/// The result of reading the edition from the main database file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InFile {
-    /// It has this one.
+    /// The file has this edition.
     Edition(Edition),
-    /// It has no record: nothing was moved to it yet, or it is empty.
+    /// The file has no edition, because it is empty or has never been checkpointed.
     None,
-    /// It is no database.
+    /// The file is not a database.
     Foreign,
-    /// It could not be read: another process may be writing.
+    /// The file could not be read. Another process may be writing to it.
     Unknown,
 }
 
 impl InFile {
-    /// Discounts what an application's migration or `VACUUM` can cause in a shared file: until a
-    /// checkpoint is complete, the record may be missing, or another table's page may be in its place.
+    /// Ignores anomalies that an application's migration or `VACUUM` can cause in a shared file.
+    /// Until a checkpoint completes, the store's row may be missing, or its page may belong to
+    /// another table.
     pub(super) fn despite_moved_pages(self, before: Option<Edition>) -> Self {
         match (self, before) {
             (Self::None, _) => Self::Unknown,
@@ -194,7 +197,8 @@ impl InFile {
         }
     }
 
-    /// The edition to know the file by from now on, where SQLite can have written this after `before`.
+    /// Returns the edition to remember, or `None` if normal writes cannot have led here from
+    /// `before`.
     pub(super) fn after(self, before: Option<Edition>) -> Option<Option<Edition>> {
         match self {
             Self::Unknown => Some(before),
@@ -205,7 +209,8 @@ impl InFile {
     }
 }
 
-/// Names a file to SQLite as one that nobody writes to: it asks for no lock then, and reads no log.
+/// Returns a URI that opens the file as immutable, so that SQLite takes no lock and ignores the
+/// write-ahead log.
 fn uri_without_log(path: &Path) -> String {
     let mut uri = "file:".to_owned();
     for byte in path.as_os_str().as_encoded_bytes() {

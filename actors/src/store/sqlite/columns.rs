@@ -5,12 +5,12 @@ use meshwork_protocol::store::clock::{ClockKind, DueTime};
 use rusqlite::Row;
 use rusqlite::types::Type;
 
-/// A number to be written. One that is too great matches no row.
+/// Converts `n` to a SQLite integer. A value that is too large becomes -1, which matches no row.
 pub(super) fn number(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(-1)
 }
 
-/// A number in column `at` that is never negative.
+/// Reads a non-negative number from column `at`.
 pub(super) fn unsigned(row: &Row<'_>, at: usize) -> rusqlite::Result<u64> {
     let n: i64 = row.get(at)?;
     u64::try_from(n).map_err(|_| rusqlite::Error::IntegralValueOutOfRange(at, n))
@@ -23,7 +23,7 @@ pub(super) fn due_time(row: &Row<'_>, at: usize) -> rusqlite::Result<DueTime> {
     Ok(DueTime { clock, ms: unsigned(row, at + 1)? })
 }
 
-/// A name in column `at`, as `parse` checks it.
+/// Reads a name from column `at`, and validates it with `parse`.
 pub(super) fn name<'r, T, E>(
     row: &'r Row<'_>,
     at: usize,

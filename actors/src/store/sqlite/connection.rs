@@ -8,7 +8,7 @@ use rusqlite::{CachedStatement, Params, Row, Statement};
 
 use super::layout::{Layout, prefixed};
 
-/// Statements kept prepared: more than there are.
+/// The capacity of the prepared statement cache. It exceeds the number of distinct statements.
 const STATEMENTS_MAX: usize = 384;
 
 /// A connection that adapts statements to the [`Layout`] of its file.

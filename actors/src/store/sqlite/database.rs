@@ -32,22 +32,22 @@ use crate::store::limits::{
 };
 use crate::store::notices::Notices;
 
-/// A request that waits for its turn, whatever its kind.
+/// A queued request of any type.
 pub(super) trait Pending: Send {
-    /// Does it, and keeps the answer.
+    /// Executes the request and saves its reply.
     fn execute(&mut self, tx: &Tx<'_>) -> rusqlite::Result<()>;
-    /// Whether it waits for the rows of the inbox.
+    /// Returns whether the request has to wait for the rows of the inbox.
     fn follows_inbox(&self) -> bool;
-    /// Keeps an error as the answer.
+    /// Saves `error` as the reply.
     fn fail(&mut self, error: StoreError);
-    /// Sends the answer that was kept.
+    /// Sends the saved reply.
     fn reply(self: Box<Self>);
 }
 
 /// The requests of one transaction.
 pub(super) type Batch = Vec<Box<dyn Pending>>;
 
-/// A connection to a database that was checked.
+/// A connection to a validated database.
 pub(super) struct Database {
     connection: Connection,
     turns: Turns,
@@ -60,23 +60,23 @@ pub(super) struct Database {
     turns_of_tenants: RefCell<ClaimTurns>,
     last_start: Cell<i64>,
     last_checkpoint: Cell<Option<Instant>>,
-    /// The size to which SQLite cuts the log back when it starts over.
+    /// The size to which SQLite truncates the write-ahead log when it restarts the log.
     log_bytes_max: u64,
-    /// Whether the log is larger than that, and no reader held up its last checkpoint.
+    /// Whether the log exceeds `log_bytes_max`, and no reader blocked its last checkpoint.
     has_copied_log: Cell<bool>,
     /// When a shared file was last checked for planner statistics.
     last_statistics: Cell<Option<Instant>>,
-    /// Whether the file is waiting for a checkpoint to cut off the pages that were given up.
+    /// Whether pages were freed, and the file needs a checkpoint to be truncated.
     has_shrunk: Cell<bool>,
     failures: Throttle,
-    /// To who listens for jobs that become due by the end of others.
+    /// Notifies the node of newly due jobs and of mail.
     notices: Option<mpsc::Sender<Notice>>,
-    /// The number of announcements that was read last.
+    /// The announcement count at the last poll.
     announcements: u64,
 }
 
-/// Seqs of nodes and of handlers by name. Those of nodes last for one transaction. Emptied when a transaction is undone,
-/// since it may have made some of them.
+/// Caches the seqs of nodes and handlers by name. Node entries last for one transaction. A rollback
+/// clears the cache, because the transaction may have created some of the rows.
 #[derive(Default)]
 struct Seqs {
     nodes: HashMap<NodeId, i64>,
@@ -90,14 +90,14 @@ impl Seqs {
     }
 }
 
-/// A transaction, as a request sees it.
+/// The transaction in which a request executes.
 pub(super) struct Tx<'a> {
     pub(super) connection: &'a Connection,
     pub(super) now: StoreTime,
-    /// The same as `now`, unless that [was turned back](Self::earlier_by).
+    /// The actual time. It equals `now`, unless `now` [was turned back](Self::earlier_by).
     pub(super) present: StoreTime,
     pub(super) crash_rule: CrashRule,
-    /// Whose turn it is at claims.
+    /// The rotation that decides which tenant a claim serves next.
     pub(super) turns: &'a RefCell<ClaimTurns>,
     seqs: &'a RefCell<Seqs>,
     pub(super) queues: &'a RefCell<Queues>,
@@ -136,7 +136,8 @@ impl Database {
         })
     }
 
-    /// What is said of jobs that become due by the end of others. Who asked before hears nothing any more.
+    /// Returns the store's notices, such as that a job became due because another one finished. Any
+    /// previous listener is disconnected.
     pub(super) fn notices(&mut self) -> Notices {
         let (sender, notices) = Notices::new();
         self.notices = Some(sender);
@@ -166,13 +167,13 @@ impl Database {
         self.connection.prepare_cached(sql)?.exists([])
     }
 
-    /// Does what `batch` asks in one transaction that may write.
+    /// Executes `batch` in one write transaction.
     pub(super) fn write(&self, batch: &mut Batch) {
         let begin = || {
             self.turns.take(|| self.run("BEGIN IMMEDIATE"))?;
             self.clock.record(&self.connection)?;
             if self.clock.is_taken_over() {
-                // What is written now would be of another version.
+                // This process would write rows for an outdated schema.
                 return Err(rusqlite::Error::SqliteFailure(
                     ffi::Error::new(ffi::SQLITE_SCHEMA),
                     None,
@@ -199,10 +200,11 @@ impl Database {
 
     /// Runs `write`, and replaces its automatic checkpoint with one that keeps other writers out.
     ///
-    /// The log starts over only if nobody writes during a checkpoint. With several busy processes that
-    /// never happens by itself, so the log would grow and each commit would run a checkpoint. This one
-    /// waits for no lock, so it shares an exclusive turn with `write`. Otherwise a waiting writer could
-    /// take the lock between the two, every time.
+    /// The log restarts only if nobody writes during a checkpoint. With several busy processes that
+    /// never happens by itself, so the log would grow and each commit would run a checkpoint.
+    ///
+    /// The full checkpoint waits for no lock, so it runs in the same exclusive section as `write`.
+    /// Otherwise a waiting writer could take the lock between the two, every time.
     fn with_full_checkpoint(&self, write: impl FnOnce()) {
         let file = self.connection.file();
         let copy = |mode| {
@@ -212,15 +214,17 @@ impl Database {
                 }
             })
         };
-        // A long reader may have left much to copy, for which other writers need not wait. Otherwise, this
-        // checkpoint would only lock out the full one of another process.
+        // A long reader may have left many pages to copy, and a passive checkpoint copies them
+        // without blocking writers. In any other case it would only block another process's full
+        // checkpoint.
         let copied = if self.has_copied_log.get() { Ok(()) } else { copy("PASSIVE") };
         let prepared = copied.and_then(|()| file.pragma_update(None, "wal_autocheckpoint", 0));
         let both = || {
             write();
             self.turns.without_waiting(|| copy("FULL"))
         };
-        // A reader may keep the log from starting over for hours, and ordinary turns are fairer.
+        // A reader may prevent the log from restarting for hours, and normal locking is fairer
+        // meanwhile.
         let moved = if self.has_copied_log.get() { self.turns.exclusively(both) } else { both() };
         let enabled = file.pragma_update(None, "wal_autocheckpoint", LOG_PAGES_MAX);
         if let Err(error) = prepared.and(moved).and(enabled) {
@@ -228,9 +232,11 @@ impl Database {
         }
     }
 
-    /// A mesh that only renews its leases never fills a log to where SQLite moves it to the database by
-    /// itself; many of them make it large. And a new database is known by its record only once that is
-    /// in its file. What cannot be moved now is moved another time.
+    /// Runs the checkpoints that SQLite would not run by itself. A failed one is retried later.
+    ///
+    /// A mesh that only renews leases grows the log without reaching the automatic checkpoint
+    /// threshold. Also, a new database can be identified only once its `store` row is in the main
+    /// file.
     fn checkpoint_if_idle(&self) {
         let due = self.last_checkpoint.get().is_none_or(|last| last.elapsed() >= CHECKPOINT_EVERY);
         if self.has_shrunk.take()
@@ -243,8 +249,8 @@ impl Database {
         }
     }
 
-    /// Moves the log to the database, and empties a log file that is much larger than its content.
-    /// Neither step waits for other connections.
+    /// Runs a checkpoint, and truncates a log file that is much larger than its content. Neither
+    /// operation waits for other connections.
     fn checkpoint(&self) -> rusqlite::Result<()> {
         let (logged, moved) = self.copy_log("PASSIVE")?;
         let page_bytes: i64 =
@@ -264,14 +270,15 @@ impl Database {
         self.connection.file().query_row(&sql, [], |row| Ok((row.get(1)?, row.get(2)?)))
     }
 
-    /// Does what `batch` asks of one unchanging state of the database.
+    /// Executes `batch` on one snapshot of the database.
     pub(super) fn read(&self, batch: &mut Batch) {
         self.turns.resume();
         self.run_batch(|| self.run("BEGIN"), batch);
     }
 
-    /// When a request fails on its own account, the batch is done again with each request in a
-    /// savepoint, so that it alone fails. When the transaction fails, all do.
+    /// Runs `batch` in one transaction. If a single request fails, the batch is repeated with a
+    /// savepoint per request, so that the others succeed. If the transaction fails, all requests
+    /// fail.
     fn run_batch(&self, begin: impl Fn() -> rusqlite::Result<()>, batch: &mut Batch) {
         let outcome = match self.transact(&begin, batch, Self::all_or_none) {
             Err(e) if batch.len() > 1 && !is_everyones(&e) => {
@@ -280,7 +287,8 @@ impl Database {
             outcome => outcome,
         };
         if let Some(error) = self.gone() {
-            // What was committed is in a file that nobody will find, or not as the caller knows it.
+            // The commit went to a file that was removed, or whose content is not what the caller
+            // expects.
             batch.iter_mut().for_each(|request| request.fail(error.clone()));
         } else if let Err(e) = outcome {
             self.tell_failure(batch.len(), &e);
@@ -302,7 +310,7 @@ impl Database {
         );
     }
 
-    /// Nothing that is written now would be found again, or fit what was written before.
+    /// Returns [`StoreError::Gone`] if new writes would be lost, or inconsistent with earlier ones.
     fn gone(&self) -> Option<StoreError> {
         let restored = || {
             let path = self.path.display();
@@ -349,7 +357,7 @@ impl Database {
         });
         if outcome.is_err() {
             self.forget();
-            // SQLite has undone the transaction itself after some errors.
+            // After some errors, SQLite has already rolled the transaction back.
             if !self.connection.is_autocommit() {
                 self.run("ROLLBACK")?;
             }
@@ -370,7 +378,7 @@ impl Database {
         Ok(())
     }
 
-    /// What was remembered may have been undone.
+    /// Clears the caches, whose entries may have been rolled back.
     fn forget(&self) {
         self.seqs.borrow_mut().clear();
         self.queues.take();
@@ -395,7 +403,7 @@ impl Database {
     }
 }
 
-/// Whether an error is of the transaction, not of the one request that met it.
+/// Returns whether an error affects the whole transaction rather than a single request.
 fn is_everyones(e: &rusqlite::Error) -> bool {
     open::is_busy(e)
         || matches!(
@@ -415,7 +423,7 @@ fn is_everyones(e: &rusqlite::Error) -> bool {
 }
 
 impl Tx<'_> {
-    /// Runs `work`, and undoes it if it fails. The outer error is one that ends the transaction.
+    /// Runs `work`, and rolls it back if it fails. An outer error aborts the whole transaction.
     pub(super) fn in_savepoint(
         &self,
         work: impl FnOnce() -> rusqlite::Result<()>,
@@ -447,7 +455,7 @@ impl Tx<'_> {
         self.seqs.borrow_mut().nodes.clear();
     }
 
-    /// The seq of the node's row, if it has one.
+    /// Returns the seq of the node's row, if there is one.
     pub(super) fn find_node(&self, id: &NodeId) -> rusqlite::Result<Option<i64>> {
         if let Some(&seq) = self.seqs.borrow().nodes.get(id) {
             return Ok(Some(seq));
@@ -463,7 +471,7 @@ impl Tx<'_> {
         Ok(found)
     }
 
-    /// The seq of the node's row, which is made if it has none.
+    /// Returns the seq of the node's row, creating the row if needed.
     pub(super) fn node(&self, id: &NodeId) -> rusqlite::Result<i64> {
         if let Some(seq) = self.find_node(id)? {
             return Ok(seq);
@@ -476,11 +484,11 @@ impl Tx<'_> {
         Ok(seq)
     }
 
-    /// A job of this priority is due by the end of others. Said before the commit: a claim that follows is made
-    /// after it.
+    /// Notifies this node that a job of `priority` became due because another job finished.
+    /// Notifying before the commit is safe, because the resulting claim runs after it.
     pub(super) fn released(&self, priority: i16) {
         if let Some(notices) = self.notices {
-            // Where some wait to be read, one more says nothing new.
+            // If the channel is full, the unread notices make this one redundant.
             let _ = notices.try_send(Notice::Nudge(Nudge::now(priority)));
         }
     }
@@ -500,8 +508,8 @@ impl Tx<'_> {
         announcements::announce(self.connection, self.node(&announcer)?)
     }
 
-    /// Numbers the starts of this process in their order: by the time, where nothing else is known of
-    /// those of its last one.
+    /// Returns an increasing number for the next start. It is based on the time, because the
+    /// numbers that the previous process used are unknown.
     pub(super) fn next_start(&self) -> i64 {
         let by_time = number(self.now.steady_ms.saturating_mul(1_000));
         let next = by_time.max(self.last_start.get().saturating_add(1));
@@ -509,7 +517,7 @@ impl Tx<'_> {
         next
     }
 
-    /// The seq of the handler's row for the default queue, which is made if it has none.
+    /// Returns the seq of the handler's row for the default queue, creating the row if needed.
     pub(super) fn handler(&self, name: &HandlerName) -> rusqlite::Result<i64> {
         if let Some(&seq) = self.seqs.borrow().handlers.get(name) {
             return Ok(seq);
@@ -530,8 +538,8 @@ impl Tx<'_> {
         Ok(seq)
     }
 
-    /// The seq of the owner's row, if its lease stands, and the digest of what it runs. What is known of queues
-    /// is as of now then.
+    /// Returns the seq of the owner's row and the digest of its handlers, if its lease is live. In
+    /// that case it also refreshes the queue cache.
     pub(super) fn live_with_handlers(&self, owner: &Owner) -> rusqlite::Result<Option<(i64, i64)>> {
         let live = self
             .connection
@@ -550,7 +558,7 @@ impl Tx<'_> {
         Ok(Some((seq, handlers)))
     }
 
-    /// The seq of the owner's row, if it is of this generation; reaped or not.
+    /// Returns the seq of the owner's row if the generation matches, even if the lease was reaped.
     pub(super) fn registered(&self, owner: &Owner) -> rusqlite::Result<Option<i64>> {
         self.connection
             .prepare_cached("SELECT seq FROM nodes WHERE id = ?1 AND generation = ?2")?
@@ -558,7 +566,7 @@ impl Tx<'_> {
             .optional()
     }
 
-    /// The seq of the owner's row, if its lease stands.
+    /// Returns the seq of the owner's row, if its lease is live.
     pub(super) fn live(&self, owner: &Owner) -> rusqlite::Result<Option<i64>> {
         Ok(self.live_with_handlers(owner)?.map(|(seq, _)| seq))
     }

@@ -27,7 +27,7 @@ const LEADERS: &str = sql!("
     SELECT seq, burst, state, attempts > 0 OR error IS NOT NULL, deadline_ms, due_by = 3
     FROM job_states INDEXED BY meshwork_bursts
     WHERE debounce_key = ?1 AND (replaced_by IS NULL) = 1 AND burst IS NOT NULL AND state IN " UNFINISHED);
-/// A new burst has no number in `?2`.
+/// Makes job `?1` the leader of burst `?2`, or of a new burst if `?2` is null.
 const LEAD: &str = sql!("
     UPDATE job_states SET state = " SCHEDULED ", due_by = 3, replaced_by = NULL, burst = coalesce(?2, random()),
         deadline_ms = ?3, due_ms = min(due_ms, coalesce(?3, due_ms))
@@ -76,7 +76,7 @@ const REPLACE_DEAD: &str = sql!("
     WHERE debounce_key = ?1 AND burst IS NOT NULL AND state = " DEAD " AND replaced_by IS NULL AND seq < ?2");
 const RELEASE: &str = "UPDATE job_states SET due_by = 1 WHERE seq = ?1 RETURNING priority";
 
-/// A burst, by its leader.
+/// A burst, represented by its leader.
 struct Burst {
     seq: i64,
     number: i64,
@@ -111,7 +111,7 @@ pub(super) fn inserted(tx: &Tx<'_>, seq: i64, spec: &JobSpec) -> rusqlite::Resul
     arrive(tx, &key, seq, debounce.max_ms.map(|ms| tx.now.after(ms).ms), |_| false)
 }
 
-/// Adds replayed jobs to their keys, if they have any. `seqs` is oldest first.
+/// Adds manually retried jobs to their debounce keys, if they have any. `seqs` is oldest first.
 pub(super) fn replayed(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite::Result<()> {
     let mut jobs = Vec::new();
     for seq in seqs {
@@ -124,7 +124,8 @@ pub(super) fn replayed(tx: &Tx<'_>, seqs: impl Iterator<Item = i64>) -> rusqlite
     Ok(())
 }
 
-/// `is_older` tells whether the job's arguments are older than those of the given leader.
+/// Adds job `seq` to a debounce key. `is_older` returns whether the job's arguments are older than
+/// those of the given leader.
 fn arrive(
     tx: &Tx<'_>,
     key: &str,
@@ -171,7 +172,7 @@ fn release(tx: &Tx<'_>, key: &str, seq: i64) -> rusqlite::Result<i16> {
 
 /// Returns `jobs`, followed by the replaced jobs that have or will get the outcome of one of them.
 pub(super) fn with_bursts(tx: &Tx<'_>, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
-    // Many of the jobs may be of one burst, which must be read only once.
+    // Many of the jobs may belong to the same burst, which must be read only once.
     let (mut all, mut ends) = (jobs.to_vec(), HashMap::<(u8, i64), HashSet<JobId>>::new());
     for job in jobs {
         let mut end = tx.connection.prepare_cached(END)?;
@@ -258,7 +259,7 @@ pub(super) fn settle(tx: &Tx<'_>, seqs: &[i64]) -> rusqlite::Result<Vec<i64>> {
     }
     for &seq in seqs {
         let Some((key, was_replaced, state)) = key_of(tx, seq)? else { continue };
-        // A dead leader can be replaced before all of its burst has the outcome.
+        // A dead leader can be replaced before its whole burst has received its outcome.
         if was_replaced && state != JobState::Dead {
             continue;
         }

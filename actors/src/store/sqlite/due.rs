@@ -16,7 +16,8 @@ use super::ends::rows_may_have_ended;
 use super::remembered::InQueue;
 use super::served::without_queues;
 
-/// A statement over the due jobs of a handler in a queue, by the index that leads by it; all take the affinity.
+/// Builds two queries over the due jobs of a lane: one for a given affinity, and one for any. Each
+/// uses the matching index, and both bind the affinity as `?2`.
 macro_rules! due {
     ($select:literal, $where:literal) => {
         (
@@ -38,7 +39,7 @@ macro_rules! due {
     };
 }
 
-/// By affinity: own, then any.
+/// A pair of queries: for jobs with this node's affinity, and for jobs with any affinity.
 type ByAffinity = (&'static str, &'static str);
 
 pub(super) const NEXT_HANDLER: &str = sql!("
@@ -71,23 +72,23 @@ pub(super) fn select(
     let mut handlers = without_queues(tx, handlers, &request.except.queues)?;
     handlers.retain(|(of, _)| !closed.contains(&of.seq));
     let max = request.max.min(CLAIM_MAX);
-    // A transaction that fails has had its turn all the same.
+    // The rotation advances even if the transaction fails.
     tx.turns.borrow_mut().take(&mut due, handlers, &request.except, max, tx.now.steady_ms)
 }
 
-/// The due jobs, as a node looks at them.
+/// One node's view of the due jobs.
 pub(super) struct DueRows<'a> {
     pub(super) tx: &'a Tx<'a>,
-    /// The node.
+    /// The seq of the claiming node.
     pub(super) owner: i64,
-    /// Handlers of one tenant each, whose jobs are left out.
+    /// The tenant and handler pairs whose jobs are excluded.
     pub(super) except: BTreeSet<(Tenant, i64)>,
-    /// Whether jobs that are suspected of crashing a node are left out.
+    /// Whether crash suspects are excluded.
     pub(super) skips_suspects: bool,
 }
 
 impl<'a> DueRows<'a> {
-    /// Those that `owner` may claim.
+    /// Creates a view of the jobs that `owner` may claim.
     pub(super) fn new(tx: &'a Tx<'a>, owner: i64, except: &HeldUp) -> rusqlite::Result<Self> {
         let except = except.iter().map(|(tenant, name)| Ok((tenant.clone(), tx.handler(name)?)));
         Ok(Self {
@@ -98,9 +99,11 @@ impl<'a> DueRows<'a> {
         })
     }
 
-    /// The handlers of a set, in queues that are not paused, which have due jobs; each with its highest priority.
-    /// It leaps from the next of the set to the next that has any, and back, so what is in only one of them costs
-    /// little.
+    /// Returns the unpaused lanes of a handler set that have due jobs, each with its highest
+    /// priority.
+    ///
+    /// This is a leapfrog join of the set and the index of due jobs, so lanes that are in only one
+    /// of the two cost little.
     pub(super) fn handlers(
         &self,
         set: i64,
@@ -161,7 +164,7 @@ impl DueJobs for DueRows<'_> {
         level: i16,
         after: Option<&Tenant>,
     ) -> rusqlite::Result<Option<DueJob>> {
-        // No name is empty.
+        // The empty string sorts before every tenant name.
         let mut after = after.map_or_else(String::new, ToString::to_string);
         let mut head = self.tx.connection.prepare_cached(TENANT.1)?;
         let job = |row: &rusqlite::Row<'_>| {
@@ -210,13 +213,14 @@ impl DueJobs for DueRows<'_> {
     }
 }
 
-/// Whether a row has something that no job of ours has: somebody has written to it.
+/// Returns whether `e` means that a row holds an invalid value, which meshwork would not have
+/// written.
 pub(super) fn is_of_the_row(e: &rusqlite::Error) -> bool {
     use rusqlite::Error::{FromSqlConversionFailure, IntegralValueOutOfRange, InvalidColumnType};
     matches!(e, FromSqlConversionFailure(..) | IntegralValueOutOfRange(..) | InvalidColumnType(..))
 }
 
-/// A job that cannot be read is dead, and stands in nobody's way.
+/// Marks an unreadable job as dead, so that it does not block other jobs.
 pub(super) fn set_aside(tx: &Tx<'_>, seq: i64, e: &rusqlite::Error) -> rusqlite::Result<()> {
     tracing::error!(
         seq,

@@ -42,7 +42,8 @@ pub(super) fn version_by_tables(
     Ok(newest)
 }
 
-/// Skips views and virtual tables, whose columns may be unreadable without the application.
+/// Returns the names of the file's columns and indexes. Skips views and virtual tables, whose
+/// columns may be unreadable without the application.
 fn parts(file: &Connection) -> rusqlite::Result<HashSet<String>> {
     let sql = "
         SELECT s.name || ' ' || c.name FROM sqlite_schema s, pragma_table_info(s.name) c

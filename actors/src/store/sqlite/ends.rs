@@ -20,18 +20,20 @@ use super::database::Tx;
 use super::prerequisites::{AFTER, settle};
 use super::{debounce, family, holds};
 
-/// Beside a clock in `due_by`. The statements here spell it out.
+/// The flag in `due_by` of a job that waits for its serial key. The statements below use its
+/// literal value.
 pub(super) const BEHIND: u8 = 2;
 
 pub(super) const IS_BEHIND: &str = "
     SELECT 1 FROM job_states INDEXED BY serial_keys
     WHERE tenant = ?1 AND serial_key = ?2 AND finished_ms IS NULL";
-/// The greatest `due_by` says whether any job waits for others.
+/// Selects the greatest `due_by` of the jobs that wait for other jobs.
 pub(super) const ANY_BEHIND: &str = sql!("
     SELECT due_by FROM job_states INDEXED BY behind
     WHERE state = " SCHEDULED " AND due_by >= 2 ORDER BY due_by DESC LIMIT 1");
 
-/// Of the key of another job: the one that is in front, else the first that is left, which is so from now on.
+/// Advances the serial key of a given job: if no job is in front, the oldest unfinished one moves
+/// there.
 macro_rules! follow {
     ($ended:literal) => {
         concat!(
@@ -47,8 +49,8 @@ macro_rules! follow {
 
 pub(super) const FOLLOW: &str = follow!("?1");
 pub(super) const FOLLOW_JOB: &str = follow!("(SELECT seq FROM jobs WHERE id = ?1)");
-/// Puts the front job of the key of job `?1` behind if it waits for a prerequisite, so that [`FOLLOW`]
-/// chooses the oldest job again.
+/// Moves the front job of job `?1`'s serial key back if it waits for a prerequisite, so that
+/// [`FOLLOW`] chooses the oldest job again.
 pub(super) const STEP_BACK: &str = "
     UPDATE job_states SET due_by = due_by + 2 WHERE due_by IN (4, 5) AND seq = (
         SELECT s.seq FROM job_states e CROSS JOIN job_states s INDEXED BY serial_keys
@@ -67,7 +69,7 @@ const EXPIRE: &str = sql!("
     WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ", " CLAIMED ") AND expires_ms <= iif(expires_by = 0, ?2, ?3)");
 const UNTOLD: &str = "SELECT seq FROM untold LIMIT ?1";
 
-/// Whether a job that is inserted now has another of its serial key ahead of it.
+/// Returns whether a job that is inserted now has to wait for its serial key.
 pub(super) fn is_behind(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<bool> {
     let Some(key) = &spec.terms.serial else { return Ok(false) };
     let tenant = spec.tenant.as_str();
@@ -75,7 +77,8 @@ pub(super) fn is_behind(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<bool> {
         || holds::is_held(tx, tenant, key)?)
 }
 
-/// These jobs may have ended, by their ids. One that goes on changes nothing here.
+/// Releases the jobs that wait for any of `jobs`. Entries of `jobs` that are unfinished have no
+/// effect.
 pub(super) fn may_have_ended<'a>(
     tx: &Tx<'_>,
     jobs: impl IntoIterator<Item = &'a JobId>,
@@ -94,7 +97,7 @@ pub(super) fn may_have_ended<'a>(
     rows_may_have_ended(tx, seqs.into_iter().flatten())
 }
 
-/// The same by the seqs of their rows.
+/// Works like [`may_have_ended`], but identifies the jobs by seq.
 pub(super) fn rows_may_have_ended(
     tx: &Tx<'_>,
     rows: impl IntoIterator<Item = i64>,
@@ -112,7 +115,8 @@ pub(super) fn rows_may_have_ended(
         if !has_flows {
             ended.iter().try_for_each(|seq| follow.execute([seq]).map(drop))?;
         }
-        // They end others that depend on them.
+        // A finished job can cause its dependants to be cancelled, and those have to be settled
+        // too.
         ended = if behind < AFTER { Vec::new() } else { settle(tx, &ended, &mut room, has_flows)? };
         if has_flows {
             family::settle(tx, &mut ended)?;
@@ -125,7 +129,8 @@ fn greatest_behind(tx: &Tx<'_>) -> rusqlite::Result<Option<u8>> {
     tx.connection.prepare_cached(ANY_BEHIND)?.query_row([], |row| row.get(0)).optional()
 }
 
-/// Ends the jobs that were to begin by now, and have not; and tells of ends of which not all have heard.
+/// Expires the jobs that did not start in time, and continues settling finished jobs whose
+/// dependants are not all updated yet.
 pub(super) fn expire(tx: &Tx<'_>) -> rusqlite::Result<()> {
     let mut expired = tx.connection.prepare_cached(EXPIRED)?;
     let mut rows = Vec::<i64>::new();

@@ -1,5 +1,5 @@
-//! Starts children, reports their outcomes, and applies the end of a parent to them and to its
-//! compensations.
+//! Starts children, reports their outcomes, and handles the children and compensations of a
+//! finished parent.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,8 @@ const NOTE_DEAD_COMPENSATION: &str = "
 const REOPEN: &str =
     "UPDATE meshwork_mail SET ready_ms = NULL, payload = NULL WHERE child = ?1 RETURNING job";
 const WITH_PARENTS: &str = "SELECT value FROM json_each(?1) WHERE EXISTS (SELECT 1 FROM meshwork_mail WHERE child = value)";
-/// The entry of a deleted job is needed while a wait can name it, or its compensations are unfinished.
+/// Hands over the children of job `?1` before it is deleted. A deleted job's entry is kept while a
+/// wait can refer to it, or while its compensations are unfinished.
 const HAND_OVER: [&str; 3] = [
     "UPDATE meshwork_mail AS m SET job = own.job, payload = NULL,
         source = iif(own.source GLOB 'children *', 'adopted' || substr(own.source, instr(own.source, ' ')), own.source)
@@ -118,8 +119,8 @@ pub(super) fn is_in_use(tx: &Tx<'_>) -> rusqlite::Result<bool> {
     tx.connection.prepare_cached(ANY)?.exists([])
 }
 
-/// Applies the ends of those of `jobs` that have finished, and adds the descendants that this cancels.
-/// Advances the serial keys of them all.
+/// Settles the families of the finished `jobs`, and appends any descendants that get cancelled.
+/// Advances the serial keys of all these jobs.
 pub(super) fn settle(tx: &Tx<'_>, jobs: &mut Vec<i64>) -> rusqlite::Result<()> {
     if jobs.is_empty() {
         return Ok(());
@@ -169,7 +170,8 @@ fn settle_one(tx: &Tx<'_>, seq: i64) -> rusqlite::Result<Vec<i64>> {
     Ok(cancelled)
 }
 
-/// Enqueues the compensations of a flow and cancels its descendants. Returns those that this finishes.
+/// Enqueues the compensations of a flow and cancels its descendants. Returns the descendants that
+/// finish immediately.
 fn unwind(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<Vec<i64>> {
     let mut take = tx.connection.prepare_cached(TAKE_COMPENSATIONS)?;
     let taken = take.query_map((seq, number(tx.now.steady_ms)), compensation)?;
@@ -209,7 +211,8 @@ fn drop_same_compensation(
     Ok(())
 }
 
-/// Makes the entry of a requeued child pending again. The child of an undoer is one again.
+/// Makes the entry of a requeued child pending again. If its parent is an undoer, the child becomes
+/// an undoer again.
 pub(super) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Result<()> {
     let parent = tx.connection.prepare_cached(REOPEN)?.query_row([child], |row| row.get(0));
     match parent.optional()? {
@@ -218,8 +221,8 @@ pub(super) fn reopen_entry(tx: &Tx<'_>, child: i64, id: JobId) -> rusqlite::Resu
     }
 }
 
-/// Hands the attached children of jobs that are about to be deleted to the parents that those jobs are
-/// attached to. `seqs` is a JSON array.
+/// Reattaches the attached children of jobs that are about to be deleted to their grandparents.
+/// `seqs` is a JSON array.
 pub(super) fn hand_over(tx: &Tx<'_>, seqs: &str) -> rusqlite::Result<()> {
     let mut read = tx.connection.prepare_cached(WITH_PARENTS)?;
     let children: Vec<i64> = read.query_map([seqs], |row| row.get(0))?.collect::<Result<_, _>>()?;

@@ -24,7 +24,7 @@ use super::due::{DueRows, NEXT_HANDLER, is_of_the_row, select, set_aside};
 use super::remembered::InQueue;
 use super::whole::{BY_SEQ, claimed_job};
 
-/// The `due_by` of a parked job. The statements spell it out.
+/// The `due_by` of a parked job. The statements use its literal value.
 pub(super) const PARKED: i8 = -7;
 
 pub(super) const HELD_NAMES: &str = sql!("
@@ -55,7 +55,8 @@ const SET_WAKE: &str = "
 const REMOVE_WAKE: &str = "DELETE FROM limit_wakes WHERE limit_key = ?1 AND handler = ?2";
 const LANES_OF_KEY: &str = "SELECT handler FROM limit_wakes WHERE limit_key = ?1";
 const MOVE_WAKES: &str = "UPDATE limit_wakes SET at_ms = ?2 WHERE limit_key = ?1 AND at_ms <> ?2";
-/// A job with an error is parked as failed, because the text of a scheduled job is the reason of a snooze.
+/// Parks a job. A job with an error is parked as failed, because the `error` of a scheduled job is
+/// read as a snooze reason.
 const PARK: &str = sql!("UPDATE job_states SET state = iif(error IS NULL, " SCHEDULED ", " FAILED "), due_by = -7 WHERE seq = ?1");
 pub(super) const PARKED_JOBS: &str = sql!("
     SELECT priority, due_ms, seq FROM job_states INDEXED BY parked
@@ -73,7 +74,8 @@ pub(super) fn names<'a>(row: &'a Row<'_>) -> Names<'a> {
     Names([0, 1, 2, 3].map(|at| row.get_ref(at).ok()?.as_str().ok()))
 }
 
-/// Returns whether a new job in the lane `handler` is parked: it joins others, or gets a wake here.
+/// Returns whether a new job in the lane `handler` is parked. It is if its limit key already has
+/// parked jobs, or if `admission` parks it, which creates a wake.
 pub(super) fn parks(
     tx: &Tx<'_>,
     job: &JobSpec,
@@ -92,8 +94,10 @@ pub(super) fn parks(
     Ok(has_wake || admission == Admission::Parked)
 }
 
-/// Takes a token from each rate that applies to the jobs, which have just started. With `undone`, it
-/// returns the tokens of jobs that had been due for that long when they started.
+/// Takes a token from each rate limit of `jobs`, which have just started.
+///
+/// If `undone` is set, the tokens are refunded instead. Its value is how long the jobs had been due
+/// when they started.
 pub(super) fn debit(
     tx: &Tx<'_>,
     jobs: impl Iterator<Item = JobId>,
@@ -141,7 +145,7 @@ pub(super) fn claim_gated(
     let started = claimed.jobs.iter().filter(|job| job.started_in.is_some());
     debit(tx, started.map(|job| job.spec.id), None)?;
     if rules.is_empty() {
-        // This may have been the last work that removed rules have left.
+        // This claim may have finished the cleanup after removed rules.
         let limits = tx.read_limits()?;
         tx.queues.borrow_mut().limits = limits;
     }

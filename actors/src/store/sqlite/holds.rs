@@ -44,7 +44,8 @@ pub(super) fn is_held(tx: &Tx<'_>, tenant: &str, key: &str) -> rusqlite::Result<
 pub(super) fn release(tx: &Tx<'_>, flow: JobId) -> rusqlite::Result<()> {
     let key =
         tx.connection.prepare_cached(RELEASE)?.query_row([flow.as_bytes()], |row| row.try_into());
-    // The job that has finished need not have the key, so its node would not claim at once.
+    // The finished job may not have this serial key, so its node would not claim at once without a
+    // nudge.
     if let Some(key) = key.optional()?
         && follow_key(tx, &key)?
     {

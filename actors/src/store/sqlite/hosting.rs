@@ -113,7 +113,7 @@ struct Hosting<'a> {
     owner: &'a Owner,
     /// The seq of the owner's row.
     node: i64,
-    /// Whether any actor has a timer. Otherwise each turn saves a statement.
+    /// Whether any actor has a timer. If none has, each turn skips a query.
     has_timers: bool,
     /// Whether any key has a hold.
     has_holds: bool,

@@ -28,10 +28,10 @@ const ORIGIN: &str = "(inbox)";
 /// The handler of the dead jobs that stand for an invalid row, so that a retry cannot run them without
 /// their options.
 const INVALID: &str = "(invalid)";
-/// The amount of JSON after which a transaction admits no further row, so that other requests get
-/// their turn. It holds about a thousand small jobs.
+/// The amount of JSON after which a transaction admits no further row, so that other requests can
+/// run. It is enough for about a thousand small jobs.
 const STEP_BYTES: usize = 128 << 10;
-/// What a row counts at least towards [`STEP_BYTES`].
+/// The minimum size that a row counts towards [`STEP_BYTES`].
 const ROW_BYTES_MIN: usize = 128;
 
 const FIRST: &str = "SELECT seq, job, inserted_ms FROM meshwork_inbox ORDER BY seq LIMIT 1";
@@ -124,7 +124,7 @@ struct Inbox {
     origin: NodeId,
     /// The nodes that hold a lease.
     nodes: Vec<NodeId>,
-    /// Their ring, which is built for the first job with a key.
+    /// The hash ring of `nodes`, built on the first job with a key.
     ring: Option<HashRing>,
 }
 
@@ -170,7 +170,7 @@ impl Inbox {
         for item in items.unwrap_or_else(|| vec![text]) {
             let mut job = dead_letter(item);
             if self.insert(tx, vec![job.clone()])? != [Inserted::Unclaimed] {
-                // Another job has its id.
+                // The id is already taken.
                 job.id = JobId::new();
                 self.insert(tx, vec![job.clone()])?;
             }
@@ -192,7 +192,7 @@ fn dead_letter(item: &[u8]) -> UntypedEnqueue {
     let json = serde_json::from_slice::<&RawValue>(item).ok();
     let job = json.and_then(|json| UntypedEnqueue::new(INVALID, json).ok());
     let mut job = job.unwrap_or_else(|| {
-        // In a JSON string, a byte takes up to six.
+        // Escaping in a JSON string expands a byte to at most six bytes.
         let start = String::from_utf8_lossy(&item[..item.len().min(ARGUMENT_BYTES_MAX / 8)]);
         UntypedEnqueue::new(INVALID, &start).expect("a short string")
     });

@@ -37,14 +37,14 @@ use super::prerequisites::wait_for;
 use super::timers;
 use super::whole::{BY_ID, claimed_job, due_columns, millis};
 
-/// A row, found by the job's id.
+/// Matches the row of the job with id `?1`.
 macro_rules! of_job {
     () => {
         " WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)"
     };
 }
 
-/// A row that an owner holds unstarted by a claim.
+/// Matches job `?1` if owner `?3` has claimed it with token `?2` and has not started it.
 macro_rules! unstarted {
     () => {
         concat!(of_job!(), sql!(" AND state = " CLAIMED " AND token = ?2 AND owner = ?3"))
@@ -72,7 +72,8 @@ pub(super) const START: &str = concat!(
     unstarted!(),
     " AND (expires_ms IS NULL OR expires_ms > iif(expires_by = 0, ?5, ?6))"
 );
-/// Where the job was cancelled while it ran, it does not wait again, and ends at the time `?4`.
+/// Returns a running job to the waiting state `$state`. If the job was cancelled while it ran, it
+/// finishes at time `?4` instead.
 macro_rules! waits {
     ($state:ident) => {
         sql!("UPDATE job_states SET state = iif(cancelled, " CANCELLED ", " $state
@@ -92,7 +93,7 @@ pub(super) const RELEASE: &str = concat!(
     sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
     unstarted!()
 );
-/// Where its queue is paused.
+/// Releases a claim if the job's queue is paused.
 pub(super) const HOLD_BACK: &str = concat!(
     sql!("UPDATE job_states SET state = " QUEUED ", owner = NULL, token = token + 1"),
     unstarted!(),
@@ -329,8 +330,8 @@ pub(super) fn insert_spec(tx: &Tx<'_>, spec: &JobSpec) -> rusqlite::Result<Optio
     Ok((inserted == 1).then(|| tx.connection.last_insert_rowid()))
 }
 
-/// What stands in the way of a job with a unique key. Nobody writes beside this transaction, so what is not
-/// there now is not there when the job is inserted.
+/// Returns the conflict, if any, that prevents inserting a job with a unique key. The transaction
+/// is the only writer, so no conflict can appear between this check and the insert.
 fn before(
     tx: &Tx<'_>,
     spec: &JobSpec,
@@ -485,7 +486,7 @@ impl Operation for NoteProgress {
     }
 }
 
-/// Puts the error of the attempt that ends now on record. Before the job's row forgets whose it was.
+/// Records the error of the attempt that is finishing. Call this before the job's owner is cleared.
 pub(super) fn note_error(
     tx: &Tx<'_>,
     seq: i64,
@@ -563,7 +564,8 @@ impl Operation for Readopt {
     }
 }
 
-/// Moves a claim that `from` holds unstarted to `to`, who may be the same, under a new token.
+/// Moves an unstarted claim from node `from` to node `to`, with a new token. The nodes may be the
+/// same.
 fn hand_on(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Option<Claim>> {
     let moved = tx.connection.prepare_cached(HAND_ON)?.execute((
         claim.job.as_bytes(),
@@ -574,7 +576,7 @@ fn hand_on(tx: &Tx<'_>, claim: Claim, from: i64, to: i64) -> rusqlite::Result<Op
     Ok((moved == 1).then(|| Claim { job: claim.job, token: claim.token.next() }))
 }
 
-/// The whole of a job that is there.
+/// Reads a complete job, which must exist.
 pub(super) fn whole(tx: &Tx<'_>, job: JobId) -> rusqlite::Result<ClaimedJob> {
     let mut read = tx.connection.prepare_cached(BY_ID)?;
     let job = read.query_row([job.as_bytes()], |row| claimed_job(tx, row))?;

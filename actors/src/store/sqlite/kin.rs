@@ -1,4 +1,4 @@
-//! Reads the place of a job in its family.
+//! Reads a job's ancestry.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::store::kin::{Kin, ReadKin};

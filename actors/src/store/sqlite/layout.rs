@@ -1,12 +1,12 @@
 //! The two layouts of a file: one that meshwork owns, and one that it shares with an application.
 //!
-//! The store's SQL is written for the first, with bare names such as `jobs`. In a shared file, every
-//! table, index, view and trigger has the prefix `meshwork_`, and [`prefixed`] adapts each statement.
-//! It renames a word wherever it occurs, so a column or alias with the name of a table is renamed
-//! too. That keeps the meaning of any statement without parsing it.
+//! The store's SQL is written for a file that meshwork owns, with bare names such as `jobs`. In a
+//! shared file, every table, index, view and trigger has the prefix `meshwork_`, and [`prefixed`]
+//! adapts each statement. It renames a word wherever it occurs, so a column or alias with the name
+//! of a table is renamed too. That keeps the meaning of any statement without parsing it.
 //!
-//! Invariant: a migration after version 7 names no object like a word of an earlier migration. That
-//! would rename a column that exists in shared files.
+//! Invariant: after version 7, the name of a new object must not occur as a word in an earlier
+//! migration. Otherwise a column that already exists in shared files would be renamed.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -18,8 +18,8 @@ use super::schema::MIGRATIONS;
 
 const PREFIX: &str = "meshwork_";
 
-/// The name of the operators' view, and also of columns. That of the inbox is public, so the word is
-/// renamed only where a view can stand.
+/// The name of the operators' view, and also of some columns. The inbox's `job` column is public,
+/// so the word is prefixed only where SQL expects a view.
 const VIEW: &str = "job";
 
 /// Marks a file as shared, and holds its schema version.

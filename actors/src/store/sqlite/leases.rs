@@ -32,7 +32,7 @@ pub(super) const REQUEUE: &str = "
         cause = ?9, started = iif(?10, started, 0), expires_ms = iif(?10, NULL, expires_ms),
         suspect = suspect OR ?11
     WHERE seq = ?1";
-/// Also records how the lease ended, which tells a shutdown from a crash.
+/// Ends a lease and records how it ended, to distinguish a shutdown from a crash.
 const RETIRE: &str =
     "UPDATE nodes SET reaped = 1, foretold = coalesce(nullif(foretold, 0), ?2) WHERE seq = ?1";
 
@@ -74,7 +74,7 @@ impl Operation for Register {
         let Reaped { buffered, interrupted, dead } = orphan(tx, seq, end)?;
         let handlers = number(self.handlers.digest().0);
         for name in self.handlers.names() {
-            // So that it has one.
+            // Creates the handler's row if it is missing.
             tx.handler(name)?;
             tx.connection
                 .prepare_cached(
@@ -176,7 +176,7 @@ impl Operation for Foretell {
 }
 
 impl Operation for Retire {
-    // Not before the requests that the same node sent before it.
+    // This request must not overtake the node's earlier writes.
     const PRECEDENCE: Precedence = Precedence::Write;
 
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>> {
@@ -187,7 +187,7 @@ impl Operation for Retire {
     }
 }
 
-/// Takes from the node everything that it holds, and deletes its report.
+/// Revokes all of the node's claims, and deletes its report.
 fn orphan(tx: &Tx<'_>, node: i64, end: LeaseEnd) -> rusqlite::Result<Reaped> {
     tx.connection.prepare_cached("DELETE FROM node_reports WHERE node = ?1")?.execute([node])?;
     let rows = tx

@@ -26,7 +26,8 @@ const BY_KEY: &str = sql!("
     SELECT s.seq, j.id, 0 FROM job_states s INDEXED BY unique_keys CROSS JOIN jobs j ON j.seq = s.seq
     WHERE s.unique_of = (SELECT seq FROM handlers WHERE name = ?1 AND queue = 'default')
         AND s.tenant = ?2 AND s.unique_key = ?3 AND s.state IN " UNFINISHED);
-/// The first and the last time. The null of an unfinished child comes first.
+/// Selects the earliest and latest ready times of a source's unread entries. The earliest is null
+/// if a child is unfinished.
 pub(super) const READY: &str = "
     SELECT (SELECT ready_ms FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND is_read = 0 ORDER BY ready_ms LIMIT 1),
         (SELECT max(ready_ms) FROM meshwork_mail WHERE job = ?1 AND source = ?2 AND is_read = 0)";
@@ -68,8 +69,8 @@ pub(super) fn answer_to(
     Ok(first_ready(ready, deadline_ms.map(i64::unsigned_abs)))
 }
 
-/// Reads a ready source as the result of a wait, unless its values exceed `room`. Also returns the
-/// entry of the signal that this has consumed.
+/// Reads a ready source as the result of a wait, unless its values exceed `room`. If that consumes
+/// a signal, also returns the signal's entry.
 pub(super) fn take(
     tx: &Tx<'_>,
     job: i64,

@@ -55,8 +55,8 @@ pub(super) fn rule(row: &Row<'_>) -> rusqlite::Result<SetLimit> {
 }
 
 impl Tx<'_> {
-    /// Reads the rules. Returns `None` if claims have nothing to do for limits, not even for those
-    /// that were removed.
+    /// Reads the limit rules. Returns `None` if there are no rules, and removed rules have left
+    /// nothing to clean up.
     pub(super) fn read_limits(&self) -> rusqlite::Result<Option<Arc<Rules>>> {
         let mut rules = Rules::default();
         for rule in self.connection.prepare_cached(RULES)?.query_map([], rule)? {

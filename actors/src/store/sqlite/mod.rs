@@ -5,7 +5,7 @@
 //! mailbox error, and the file keeps its last committed state.
 //!
 //! A [`Batcher`] decides which requests are committed together. A reply is sent only after the
-//! commit that it depends on. Processes that share the file take turns writing.
+//! commit that it depends on. Processes that share the file write one at a time.
 
 #[macro_use]
 mod named;
@@ -98,20 +98,21 @@ use super::notices::Notices;
 /// The schema version that this build reads and writes.
 pub const SCHEMA_VERSION: usize = schema::MIGRATIONS.len();
 
-/// To itself: the turn that the batcher asked for.
+/// A message to the store itself: commit the batcher's next batch.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Turn;
 
-/// To itself: the next step of emptying the inbox.
+/// A message to the store itself: admit the next rows of the inbox.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct InboxTurn;
 
 type Caller = Option<OneshotSender<()>>;
 
-/// The batcher, shared by the actor and the responses that its handlers return, since only a response
-/// is handed its caller. Both live on the actor's thread: the lock is never waited for.
+/// The batcher is shared between the actor and its handlers' responses, because actix passes the
+/// reply channel only to a response. Both run on the actor's thread, so the lock is never
+/// contended.
 type SharedBatcher = Arc<Mutex<Batcher<Box<dyn Pending>, Caller>>>;
 
 fn lock(batcher: &SharedBatcher) -> MutexGuard<'_, Batcher<Box<dyn Pending>, Caller>> {
@@ -120,7 +121,7 @@ fn lock(batcher: &SharedBatcher) -> MutexGuard<'_, Batcher<Box<dyn Pending>, Cal
 
 /// The store in a SQLite file.
 pub struct SqliteStore {
-    /// `None` once it is closed.
+    /// `None` once the store is closed.
     database: Option<Database>,
     batcher: SharedBatcher,
     admission: Admission,
@@ -128,11 +129,12 @@ pub struct SqliteStore {
 }
 
 impl SqliteStore {
-    /// Opens the database at `path`, and makes it if it is not there or empty. Blocks; then move the
-    /// store to an arbiter of its own and start it there.
+    /// Opens the database at `path`, and creates it if the file is missing or empty.
+    ///
+    /// This call blocks. Start the returned store on its own arbiter.
     ///
     /// # Errors
-    /// [`OpenError`], which says what to do about it; the file is as it was.
+    /// Returns an [`OpenError`] that names the remedy. The file is left unchanged.
     pub fn open(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
         let database = Database::open(path.as_ref(), options)?;
         if let Ok(Filesystem { medium: Medium::Network(kind), .. }) = Filesystem::of(path.as_ref())
@@ -158,7 +160,7 @@ impl SqliteStore {
     /// on, `open` recognizes the file. An existing store keeps its names.
     ///
     /// # Errors
-    /// [`OpenError`], which says what to do about it.
+    /// Returns an [`OpenError`] that names the remedy.
     pub fn open_shared(path: impl AsRef<Path>, options: &SqliteOptions) -> Result<Self, OpenError> {
         if options.upgrade {
             open::share(path.as_ref(), options)?;
@@ -177,11 +179,11 @@ impl SqliteStore {
         self.database.as_mut().map(Database::notices)
     }
 
-    /// Gives the batcher an input, and does what it asks for.
+    /// Passes `input` to the batcher and executes the resulting effects.
     fn input(&mut self, input: Input<Box<dyn Pending>, Caller>, ctx: &mut FairContext<Self>) {
         lock(&self.batcher).handle(Instant::ZERO, input);
         loop {
-            // Not held while a batch is committed.
+            // The lock is not held while a batch is committed.
             let effect = lock(&self.batcher).poll_effect();
             match effect {
                 Some(Effect::Commit(mut batch)) => {
@@ -200,7 +202,7 @@ impl SqliteStore {
 
     fn schedule_inbox_turn(&mut self, ctx: &mut FairContext<Self>) {
         if self.admission.is_due() && !std::mem::replace(&mut self.is_inbox_turn_sent, true) {
-            // By way of the arbiter, so that waiting requests go first.
+            // Sending from a spawned task lets waiting requests run first.
             let me = ctx.address();
             actix_rt::spawn(async move { me.do_send(InboxTurn) });
         }
@@ -230,7 +232,7 @@ impl SqliteStore {
         while self.database.is_some() && self.admission.has_requests() {
             self.admit();
         }
-        // A caller may open the file again, or remove it, as soon as there is an answer.
+        // Close the file before replying, because a caller may then reopen or remove it.
         self.database = None;
         ctx.stop();
         for caller in callers.into_iter().flatten() {
@@ -239,12 +241,12 @@ impl SqliteStore {
     }
 }
 
-/// What needs no database.
+/// Executes an effect that does not need the database.
 fn carry(effect: Effect<Box<dyn Pending>, Caller>, ctx: &mut FairContext<SqliteStore>) {
     match effect {
         Effect::Schedule => {
-            // By way of the arbiter: a context that notifies itself gives no turn to others there for as
-            // long as requests come.
+            // Send from a spawned task. A context that notifies itself would starve the arbiter's
+            // other tasks for as long as requests arrive.
             let me = ctx.address();
             actix_rt::spawn(async move { me.do_send(Turn) });
         }
@@ -252,7 +254,7 @@ fn carry(effect: Effect<Box<dyn Pending>, Caller>, ctx: &mut FairContext<SqliteS
             request.fail(error);
             request.reply();
         }
-        // They come of inputs that the actor gives.
+        // These effects result only from inputs that `SqliteStore::input` handles.
         Effect::Commit(_) | Effect::Closed(_) => {}
     }
 }
@@ -300,8 +302,9 @@ impl<O: Operation> Handler<Call<O>> for SqliteStore {
     type Result = Parked<O>;
 
     fn handle(&mut self, Call(operation): Call<O>, ctx: &mut Self::Context) -> Self::Result {
-        // A mailbox is drained to its end before a turn that was notified runs: so lease operations
-        // behind a crowd are seen in time, and a flood has commits between its requests.
+        // The actix mailbox is drained before a scheduled flush runs, so lease requests behind a
+        // backlog are seen in time. This input lets the batcher still commit during a flood of
+        // requests.
         self.input(Input::Arriving, ctx);
         let idle_response = self.database.as_ref().and_then(|it| operation.idle_response(it));
         Parked { operation, idle_response, batcher: self.batcher.clone() }
@@ -341,7 +344,7 @@ impl<O: Operation> MessageResponse<SqliteStore, Call<O>> for Parked<O> {
     }
 }
 
-/// The answer to [`Close`], once the last commit is done.
+/// The response to [`Close`], which is sent after the last commit.
 pub struct Closing(SharedBatcher);
 
 impl MessageResponse<SqliteStore, Close> for Closing {

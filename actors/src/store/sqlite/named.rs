@@ -41,7 +41,8 @@ mod tests {
         code.flat_map(str::split_whitespace).flat_map(|it| it.as_bytes().chunk_by(joins)).collect()
     }
 
-    /// Returns whether the operand that `tokens` starts with is a number, or lists or chooses one.
+    /// Returns whether the first operand in `tokens` is a number, or a list or `iif` that contains
+    /// one.
     fn is_number(tokens: &[&[u8]]) -> bool {
         let ([b"(", list @ ..] | [b"iif", b"(", list @ ..]) = tokens else {
             return matches!(tokens, [[b'0'..=b'9'], ..]);

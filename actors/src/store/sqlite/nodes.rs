@@ -57,7 +57,8 @@ impl Operation for RequestDrain {
     }
 }
 
-/// Requests share one thread and their transactions, so other requests already show any such failure.
+/// Always succeeds. All requests share one thread and their transactions, so a write failure
+/// already shows in other requests.
 impl Operation for CheckWrites {
     const PRECEDENCE: Precedence = Precedence::Read;
 

@@ -22,7 +22,8 @@ use crate::store::limits::{BUSY_PAUSE, BUSY_WAIT, LOG_PAGES_MAX, REWRITE_BYTES_M
 
 type Opened = (super::connection::Connection, Turns, Place);
 
-/// No URIs: a path is a path, whatever characters it has. No mutex: one thread has the connection.
+/// URI parsing is off, so that any path is taken literally. No mutex is needed, because only one
+/// thread uses the connection.
 const FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
 /// Options for a SQLite store.
@@ -159,8 +160,8 @@ pub enum Rewrite {
 /// Rewrites a database that was created without incremental vacuum, if it holds at most `bytes_max`
 /// of data. Its schema version stays the same.
 ///
-/// This never happens while another connection has the file open. Its writes would stall, and it
-/// could mistake the partly checkpointed file for one that was overwritten.
+/// The rewrite is skipped while another connection has the file open. That connection's writes
+/// would stall, and it could mistake the partly checkpointed file for an overwritten one.
 ///
 /// # Errors
 ///
@@ -240,7 +241,7 @@ pub(super) fn share(path: &Path, options: &SqliteOptions) -> Result<(), OpenErro
         }
         let transaction = file.transaction_with_behavior(TransactionBehavior::Immediate)?;
         if !is_store(&transaction)? {
-            // A file that cannot take the tables must not keep the mark.
+            // Try the migrations first, so that a file in which they fail is not marked as shared.
             transaction.execute_batch("SAVEPOINT trial; PRAGMA legacy_alter_table = ON")?;
             let mut scripts = MIGRATIONS.iter().copied().flatten();
             scripts.try_for_each(|script| transaction.execute_batch(&prefixed(script)))?;
@@ -260,7 +261,8 @@ fn when_unlocked<T>(
     loop {
         match attempt() {
             Err(Trouble::Sqlite(e)) if is_busy(&e) => {
-                // Some steps, such as the change to WAL, ask for a lock without the busy handler.
+                // Some operations, such as switching to WAL, take a lock without calling the busy
+                // handler.
                 if started.elapsed() >= options.busy_wait {
                     return Err(OpenError::Locked {
                         path: path.to_owned(),
@@ -288,7 +290,7 @@ impl From<rusqlite::Error> for Trouble {
 }
 
 fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
-    // Where this fails SQLite finds no file, and `explain` says why.
+    // If this fails, SQLite finds no file, and `explain` reports the cause.
     let _ = create_private(path);
     let mut connection = Connection::open_with_flags(path, FLAGS)?;
     wait_in_short_pauses(&mut connection, options.busy_wait)?;
@@ -301,8 +303,9 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
         return Err(Trouble::Known(OpenError::PermissionDenied(path.to_owned())));
     }
 
-    // Of a new database. A job that comes alone writes three or four pages in each of its commits, for some
-    // hundred bytes: half the size is half the log. Where many come together it makes no difference.
+    // This applies only to a new database. Each commit of a single job writes three or four pages
+    // to store a few hundred bytes, so halving the page size halves the log. It makes no difference
+    // for large batches.
     connection.execute_batch("PRAGMA page_size = 2048")?;
     if is_new {
         // This takes effect only before the first page is written, which the change to WAL does.
@@ -319,12 +322,14 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
         Durability::Full => "FULL",
         Durability::Normal => "NORMAL",
     };
-    // A long reader makes the log grow. It is cut back to a little more than it needs under load.
+    // A long reader makes the log grow. The log is later truncated to slightly more than its normal
+    // size under load.
     let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
     let log_bytes_max = LOG_PAGES_MAX * page_bytes * 5 / 4;
-    // 8 MB hold what is written to beside a million queued jobs: the newest and the next due pages, and
-    // the inner ones of each index. More costs: SQLite walks its whole table of pages at the end of a
-    // commit that has split a page out of order, which was a tenth of all time with 64 MB.
+    // An 8 MB cache holds the hot pages for a million queued jobs: the newest pages, the next due
+    // pages, and the inner pages of each index. A larger cache is slower, because SQLite scans its
+    // whole page table after a commit that split a page out of order. With 64 MB, that took a tenth
+    // of the total time.
     connection.execute_batch(&format!(
         "PRAGMA synchronous = {synchronous};
          PRAGMA cache_size = -8192;
@@ -336,8 +341,8 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
     ))?;
     // On macOS, a plain fsync leaves the data in the drive's cache. Other systems ignore this.
     connection.execute_batch("PRAGMA fullfsync = ON")?;
-    // Without it a statement whose parameters stand beside a partial index is planned again each time
-    // that it is bound, in case the new value allows another plan.
+    // Without this, SQLite replans a statement on every bind if a parameter could affect the use of
+    // a partial index.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     let layout = migrate(path, &mut connection, options.upgrade)?;
     let log = open_log(path).map_err(|e| {
@@ -357,28 +362,30 @@ fn try_open(path: &Path, options: &SqliteOptions) -> Result<Opened, Trouble> {
     Ok((super::connection::Connection::new(connection, layout), turns, place))
 }
 
-/// Makes an empty file of mode 0600, unless there is a file. SQLite would let all users read it, and gives
-/// `-wal` and `-shm` the mode of their database.
+/// Creates an empty file with mode 0600, unless the file exists. SQLite would make it readable by
+/// all users, and gives the `-wal` and `-shm` files the same mode as the database.
 fn create_private(path: &Path) -> io::Result<()> {
-    // Closing a descriptor drops all POSIX locks of the process on its file. Every store passes here before it
-    // opens one, so none has a lock on the new file until this descriptor is closed.
+    // Closing a descriptor drops all of the process's POSIX locks on that file. Every store takes
+    // this mutex before opening its file, so no store can lock the new file before this descriptor
+    // is closed.
     static CREATING: Mutex<()> = Mutex::new(());
     let _creating = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
-    // To SQLite `:memory:` names no file.
+    // SQLite does not treat `:memory:` as a file name.
     if path == Path::new(":memory:") || path.try_exists()? {
         return Ok(());
     }
-    // Not `create_new`, which refuses a link to where the file is to be.
+    // `create_new` would reject a symlink that points to the future file.
     files::private_file().write(true).create(true).truncate(false).open(path).map(drop)
 }
 
-/// The log of a database in WAL mode that has had a transaction.
+/// Opens the write-ahead log, which exists after the first transaction in WAL mode.
 fn open_log(path: &Path) -> io::Result<File> {
-    // SQLite too resolves links before it names the log.
+    // SQLite also resolves symlinks before it derives the log's name.
     File::open(log_of(&path.canonicalize()?))
 }
 
-/// Opens an empty file for [`Turns`] to lock, where a lock on the log would make SQLite's writes fail.
+/// Opens an empty file for [`Turns`] to lock, on systems where locking the log would make SQLite's
+/// writes fail.
 pub(super) fn open_flag(path: &Path) -> io::Result<File> {
     let path = beside(&path.canonicalize()?, "-turn");
     files::private_file().write(true).create(true).truncate(false).open(path)
@@ -387,7 +394,7 @@ pub(super) fn open_flag(path: &Path) -> io::Result<File> {
 /// Checks that the file is a meshwork database that this version knows, or is empty. Returns its
 /// layout and its version, which is 0 if it has no tables of the store yet.
 fn check(path: &Path, connection: &Connection) -> Result<(Layout, u32), Trouble> {
-    // All of one snapshot: another process may be making the tables at this moment.
+    // Read from one snapshot, because another process may be creating the tables.
     connection.execute_batch("SAVEPOINT look")?;
     let version = check_snapshot(path, connection)?;
     connection.execute_batch("RELEASE look")?;
@@ -450,7 +457,7 @@ fn migrate(path: &Path, connection: &mut Connection, upgrade: bool) -> Result<La
         return Err(Trouble::Known(OpenError::Older { path: path.to_owned(), found, known }));
     }
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    // Once more: another process may have been first.
+    // Check again under the lock, because another process may have migrated the file.
     let (layout, version) = check(path, &transaction)?;
     if version == 0 {
         tracing::info!(path = %path.display(), "creating a new SQLite database");
@@ -494,7 +501,7 @@ pub(super) fn is_busy(e: &rusqlite::Error) -> bool {
     )
 }
 
-/// What SQLite says, without the statement that it says it of.
+/// Returns SQLite's error message without the statement's text.
 fn short(e: &rusqlite::Error) -> String {
     match e {
         rusqlite::Error::SqlInputError { msg, .. } => msg.clone(),
@@ -502,7 +509,7 @@ fn short(e: &rusqlite::Error) -> String {
     }
 }
 
-/// What SQLite's short answer means for this path.
+/// Converts SQLite's terse error into an [`OpenError`] that explains what is wrong with `path`.
 pub(super) fn explain(path: &Path, e: &rusqlite::Error) -> OpenError {
     let owned = path.to_owned();
     if path.is_dir() {
@@ -526,9 +533,9 @@ pub(super) fn explain(path: &Path, e: &rusqlite::Error) -> OpenError {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
-    // SQLite does not say why it could not open a file. The system does, of one that is not there.
-    // One that is there must not be opened past SQLite: closing it would drop the locks that other
-    // connections of this process hold on it.
+    // SQLite does not report why it could not open a file. If the file is missing, trying to create
+    // it yields the OS error. An existing file must be opened only through SQLite, because closing
+    // it would drop the locks of this process's other connections.
     let denied = if path.exists() {
         io::ErrorKind::PermissionDenied.into()
     } else if !folder.exists() {
@@ -536,7 +543,8 @@ pub(super) fn explain(path: &Path, e: &rusqlite::Error) -> OpenError {
     } else {
         match create_private(path) {
             Err(e) => e,
-            // It could be made after all. It stays: another process may have it open by now.
+            // Creating the file succeeded after all. Keep it, because another process may have
+            // opened it.
             Ok(()) => return OpenError::Failed { path: owned, reason: e.to_string() },
         }
     };

@@ -8,15 +8,16 @@ use super::database::{Database, Pending, Tx};
 
 /// A request to the database.
 pub(super) trait Operation: Request {
-    /// When its turn comes.
+    /// The request's scheduling class in the batcher.
     const PRECEDENCE: Precedence;
 
-    /// Its size, in the units of [`limits`](meshwork_protocol::store::limits).
+    /// Returns the request's size, in the units of [`limits`](meshwork_protocol::store::limits).
     fn units(&self) -> usize {
         1
     }
 
-    /// Whether the request has to see the jobs that applications have committed to the inbox.
+    /// Returns whether the request has to see the jobs that applications have committed to the
+    /// inbox.
     fn follows_inbox(&self) -> bool {
         false
     }
@@ -26,17 +27,18 @@ pub(super) trait Operation: Request {
         None
     }
 
-    /// Does it. An error undoes it; it may be done again in another transaction.
+    /// Executes the request. After an error it is rolled back, and may be repeated in another
+    /// transaction.
     ///
     /// # Errors
-    /// Of the database. What the request itself got wrong is its answer.
+    /// The outer error is a database failure. A rejection of the request is part of the reply.
     fn execute(&self, tx: &Tx<'_>) -> rusqlite::Result<Reply<Self>>;
 }
 
-/// The whole answer to an operation.
+/// An operation's response, or a store error.
 pub(super) type Reply<O> = StoreResult<<O as Request>::Response>;
 
-/// Turns an error that the caller has ruled out into one that undoes the operation.
+/// Converts an error that should be impossible into one that rolls the operation back.
 pub(super) fn infallible<T, E>(result: Result<T, E>) -> rusqlite::Result<T>
 where
     E: std::error::Error + Send + Sync + 'static,
@@ -44,7 +46,7 @@ where
     result.map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
 }
 
-/// An operation that waits, and its caller.
+/// A queued operation and its reply channel.
 pub(super) struct Waiting<O: Operation> {
     operation: O,
     answer: Option<Reply<O>>,
@@ -73,7 +75,7 @@ impl<O: Operation> Pending for Waiting<O> {
 
     fn reply(self: Box<Self>) {
         if let (Some(caller), Some(answer)) = (self.caller, self.answer) {
-            // Who no longer listens has given up.
+            // The caller may have stopped waiting.
             let _ = caller.send(answer);
         }
     }

@@ -37,7 +37,7 @@ const RECORD: &str = "
 const ERRORS: &str = "
     SELECT e.at_ms, e.attempt, n.id, e.error
     FROM attempt_errors e JOIN nodes n ON n.seq = e.node WHERE e.seq = ?1 ORDER BY e.token";
-/// Without those that one which has not ended has waited for.
+/// Selects old finished jobs, except prerequisites of unfinished jobs.
 pub(super) const OLD: &str = sql!("
     SELECT finished_ms, seq FROM job_states INDEXED BY ended
     WHERE state = ?1 AND is_message = ?5 AND finished_ms BETWEEN ?2 AND ?3 AND NOT EXISTS (

@@ -20,14 +20,14 @@ use super::clock::Edition;
 use super::layout::Layout;
 use crate::platform::files;
 
-/// How often a content that does not fit is read before it is believed: another process may be writing
-/// the very page.
+/// How many times unexpected content is read before it counts as damage. Another process may be in
+/// the middle of writing that page.
 const LOOKS: usize = 5;
-/// The pause between two of them: many times what a page takes.
+/// The delay between those reads. It is many times longer than a page write.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 
-/// The names of a database, of its log and of the log's index, which has the locks of all who write, and
-/// the files that they named when it was opened.
+/// The paths of a database, its write-ahead log and the log's index (which holds the writers'
+/// locks), and the identity that each file had when the database was opened.
 #[derive(Debug)]
 pub(super) struct Place {
     files: [(PathBuf, Identity); 3],
@@ -36,22 +36,22 @@ pub(super) struct Place {
     seen: Cell<Content>,
 }
 
-/// Tells a file from every other that is there at the same time.
+/// Distinguishes a file from all other files that exist at the same time.
 type Identity = Option<(u64, u64)>;
 
-/// What is known of the content of the database's file, without its log.
+/// The last observed state of the main database file, ignoring the log.
 #[derive(Clone, Copy, Debug, Default)]
 struct Content {
     bytes: u64,
     modified: Option<SystemTime>,
-    /// As of the last checkpoint; `None` before the first.
+    /// The edition at the last checkpoint, or `None` before the first checkpoint.
     edition: Option<Edition>,
 }
 
 impl Place {
-    /// Of the database at `path`, which is open, and its `log`.
+    /// Records the files of the open database at `path`, whose write-ahead log is `log`.
     pub(super) fn new(path: &Path, log: &File, layout: Layout) -> io::Result<Self> {
-        // From here on neither the process's folder nor a link counts.
+        // Later changes to the working directory or to symlinks must not matter.
         let path = path.canonicalize()?;
         let file = path.metadata()?;
         let edition = Edition::in_file(&path, layout).after(None).flatten();
@@ -67,17 +67,17 @@ impl Place {
         })
     }
 
-    /// Whether the database's file has nothing yet by which it could be known.
+    /// Returns whether the main database file has no edition to identify it yet.
     pub(super) fn is_unmarked(&self) -> bool {
         self.seen.get().edition.is_none()
     }
 
-    /// The size of the log.
+    /// Returns the size of the write-ahead log.
     pub(super) fn log_bytes(&self) -> u64 {
         self.log.metadata().map_or(0, |log| log.len())
     }
 
-    /// What has become of them, if they are not what they were.
+    /// Describes the problem if one of the files was removed, replaced or overwritten.
     pub(super) fn trouble(&self) -> Option<String> {
         let [database, log, index] = &self.files;
         let found = look_up(database).and_then(|file| Ok((file, look_up(log)?, look_up(index)?)));
@@ -90,7 +90,8 @@ impl Place {
         }
     }
 
-    /// What has become of the content, if something else than a checkpoint has changed it.
+    /// Describes the problem if anything other than a checkpoint has changed the database's
+    /// content.
     fn written_over(&self, file: &Metadata) -> Option<String> {
         let seen = self.seen.get();
         let (bytes, modified) = (file.len(), file.modified().ok());
@@ -118,7 +119,7 @@ impl Place {
     }
 }
 
-/// The file that a name stands for, which must be the one that it did.
+/// Returns the metadata of `path`, or an error if the path no longer refers to the same file.
 fn look_up((path, identity): &(PathBuf, Identity)) -> Result<Metadata, String> {
     match path.metadata() {
         Ok(file) if files::identity(&file) == *identity => Ok(file),
@@ -127,17 +128,19 @@ fn look_up((path, identity): &(PathBuf, Identity)) -> Result<Metadata, String> {
     }
 }
 
-/// Whether a log that is not empty begins as one. Without its beginning nothing in it is read again.
+/// Returns whether a non-empty log has a valid header. Without one, SQLite cannot recover the log's
+/// content.
 fn begins_as_log(log: &File) -> bool {
-    /// The first four bytes, but for the last bit, which is the order of bytes in its checksums.
+    /// The log's first four bytes, without the last bit, which gives the byte order of the
+    /// checksums.
     const MAGIC: u32 = 0x377f_0682;
     let mut magic = [0; 4];
-    // Empty since its size was taken: all of it was moved to the database.
+    // The read fails if a checkpoint has emptied the log since its size was read.
     let read = files::read_start(log, &mut magic);
     read.is_err() || u32::from_be_bytes(magic) & !1 == MAGIC
 }
 
-/// The log of the database at a path without links.
+/// Returns the path of the write-ahead log. `path` must contain no symlinks.
 pub(super) fn log_of(path: &Path) -> PathBuf {
     beside(path, "-wal")
 }

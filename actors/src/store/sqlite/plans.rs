@@ -154,7 +154,7 @@ fn every_statement_uses_its_own_index_and_sorts_nothing_that_grows() {
             listed("SEARCH s USING INDEX due (handler=? AND priority=? AND tenant<?)"),
         ),
         (scan::QUEUED[3], listed("SEARCH s USING INDEX due (handler=? AND priority>?)")),
-        // Few, whatever waits: what the nodes hold.
+        // Sorting is fine here, because nodes hold few jobs regardless of the backlog.
         (
             scan::HELD,
             [listed("SCAN s USING INDEX held"), vec!["USE TEMP B-TREE FOR ORDER BY"]].concat(),

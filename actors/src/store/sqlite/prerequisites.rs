@@ -18,29 +18,33 @@ use super::duplicates::or_holder;
 use super::operation::{Operation, Precedence, Reply};
 use super::reads::{job, state};
 
-/// Beside a clock in `due_by`. The statements here spell it out.
+/// The flag in `due_by` of a job that waits for prerequisites. The statements below use its literal
+/// value.
 pub(super) const AFTER: u8 = 4;
 
-/// Stands in `awaited` for a prerequisite that must succeed, but was never stored or was deleted
-/// without having succeeded. No job has this seq. The statements spell it out.
+/// The value of `awaited` for a prerequisite that must succeed, but was never stored or was deleted
+/// without succeeding. No job has this seq. The statements use its literal value.
 const MISSING: i64 = 0;
 
 const FIND: &str =
     "SELECT j.seq, s.state FROM jobs j CROSS JOIN job_states s ON s.seq = j.seq WHERE j.id = ?1";
 const NOTE: &str = "
     INSERT INTO prerequisites (job, nth, awaited, must_succeed, has_ended) VALUES (?1, ?2, ?3, ?4, ?5)";
-/// A later job of the same request may have found the job expired.
+/// Blocks a job on its prerequisites. The state is checked because inserting a later job of the
+/// same request may have expired this one.
 const WAIT: &str = sql!("UPDATE job_states SET state = " SCHEDULED ", due_by = due_by + 4 WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ")");
 const FAIL: &str = sql!("
     UPDATE job_states SET state = " CANCELLED ", cause = " PREREQUISITE_FAILED ", finished_ms = ?2 WHERE seq = ?1 AND state IN (" SCHEDULED ", " QUEUED ")");
-/// Those that wait for a job which has ended, and have not heard of it; and whether they end by that.
+/// Selects the unsettled dependants of the finished job `?1`, and whether its outcome cancels each
+/// of them.
 pub(super) const AWAITED_BY: &str = sql!("
     SELECT p.job, p.nth, p.must_succeed AND e.state <> " SUCCEEDED "
     FROM job_states e CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = e.seq
     WHERE e.seq = ?1 AND e.state IN " FINISHED " AND p.has_ended = 0 LIMIT ?2");
 pub(super) const NOTE_END: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND nth = ?2";
-/// Where nothing is left that a job waits for, it is due by its own time; if that has passed, from now by the steady clock.
+/// Unblocks a job once all its prerequisites have finished. The job keeps a future due time, and
+/// otherwise becomes due now on the monotonic clock.
 pub(super) const MAKE_DUE: &str = sql!("
     UPDATE job_states
     SET due_by = (due_by - 4) | (due_ms <= iif(due_by & 1, ?3, ?2)),
@@ -50,7 +54,7 @@ pub(super) const MAKE_DUE: &str = sql!("
     ) RETURNING priority");
 pub(super) const CLOSE_LINKS: &str =
     "UPDATE prerequisites SET has_ended = 1 WHERE job = ?1 AND has_ended = 0";
-/// Whether a job is a compensation that only its turn unblocks.
+/// Whether a job is a compensation that stays blocked until it is next in its unwinding.
 const IS_IN_LINE: &str = "SELECT 1 FROM meshwork_undo_waits WHERE job = (SELECT id FROM jobs WHERE seq = ?1) AND nth > 0";
 const IS_AFTER: &str =
     sql!("SELECT 1 FROM job_states WHERE seq = ?1 AND state = " SCHEDULED " AND due_by >= 4");
@@ -65,15 +69,17 @@ const NAMED: &str = "
     WHERE w.id = ?1 ORDER BY p.nth";
 const LOSE: &str =
     "UPDATE prerequisites SET awaited = 0, has_ended = 1 WHERE awaited = ?1 AND must_succeed";
-/// A job that a prerequisite cancelled keeps its link when that prerequisite is deleted after a
-/// successful retry. Without any link, a replay would be refused. No job has the seq -1.
+/// Keeps the dependency edge of a job that was cancelled by its prerequisite, when that
+/// prerequisite is deleted after a successful retry. Without any edge, a manual retry of the job
+/// would be refused. No job has the seq -1.
 const KEEP: &str = sql!("
     UPDATE prerequisites SET awaited = -1, has_ended = 1 WHERE awaited = ?1 AND must_succeed
         AND EXISTS (SELECT 1 FROM job_states s WHERE s.seq = prerequisites.job AND s.cause = " PREREQUISITE_FAILED ")");
 const FORGET: [&str; 2] =
     ["DELETE FROM prerequisites WHERE job = ?1", "DELETE FROM prerequisites WHERE awaited = ?1"];
 
-/// A job that was inserted now waits for others, or has failed with one of them: then its row is returned.
+/// Records the prerequisites of a newly inserted job. If a required one has already failed, cancels
+/// the job and returns its seq.
 pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Option<i64>> {
     let mut find = tx.connection.prepare_cached(FIND)?;
     let mut note = tx.connection.prepare_cached(NOTE)?;
@@ -100,8 +106,8 @@ pub(super) fn wait_for(tx: &Tx<'_>, waiting: &Waiting) -> rusqlite::Result<Optio
     Ok(has_failed.then_some(seq))
 }
 
-/// Tells those who wait for jobs that may have ended, as many as there is `room` for; returns whom that ends. The
-/// others hear of it by the next claim or renewal.
+/// Updates up to `room` dependants of the jobs in `ended` that have finished, and returns the
+/// dependants that get cancelled. The next claim or renewal updates the rest.
 pub(super) fn settle(
     tx: &Tx<'_>,
     ended: &[i64],
@@ -110,7 +116,7 @@ pub(super) fn settle(
 ) -> rusqlite::Result<Vec<i64>> {
     let mut awaited_by = tx.connection.prepare_cached(AWAITED_BY)?;
     let mut note_end = tx.connection.prepare_cached(NOTE_END)?;
-    // Those that have heard of an end, and whether it was one that ends them.
+    // Maps each updated dependant to whether it has to be cancelled.
     let mut heard = BTreeMap::<i64, bool>::new();
     for seq in ended {
         let waits = awaited_by
@@ -121,7 +127,7 @@ pub(super) fn settle(
             tx.connection
                 .prepare_cached("INSERT OR IGNORE INTO untold VALUES (?1)")?
                 .execute([seq])?;
-            // Who claims next does it.
+            // Trigger a claim, which settles the remaining dependants.
             tx.released(i16::MIN);
         }
         for (job, nth, fails) in waits {
@@ -150,7 +156,7 @@ pub(super) fn settle(
     Ok(failed)
 }
 
-/// Makes a blocked job due, whatever it has waited for.
+/// Unblocks a job, regardless of its prerequisites.
 pub(super) fn unblock(tx: &Tx<'_>, job: i64) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(CLOSE_LINKS)?.execute([job])?;
     let now = (job, number(tx.now.unix_ms), number(tx.now.steady_ms));
@@ -159,7 +165,7 @@ pub(super) fn unblock(tx: &Tx<'_>, job: i64) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Removes the links of jobs that finished in `state` and are about to be deleted.
+/// Removes the dependency edges of jobs that finished in `state` and are about to be deleted.
 pub(super) fn forget_prerequisites(
     tx: &Tx<'_>,
     jobs: &[i64],

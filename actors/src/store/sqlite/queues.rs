@@ -40,8 +40,7 @@ const LIST: &str = sql!("
     ) GROUP BY queue HAVING sum(waiting) > 0 OR max(since_ms) IS NOT NULL ORDER BY queue");
 
 impl Tx<'_> {
-    /// What is remembered of queues is true in this transaction from now on, where the store has counted this
-    /// number of changes.
+    /// Reloads the queue cache if it is stale. `changes` is the store's current change counter.
     pub(super) fn refresh_queues(&self, changes: i64) -> rusqlite::Result<()> {
         let mut queues = self.queues.borrow_mut();
         if queues.as_of != Some(changes) {
@@ -54,18 +53,19 @@ impl Tx<'_> {
         Ok(())
     }
 
-    /// Whether any queue is paused. Like what follows, for a transaction that has seen a lease.
+    /// Returns whether any queue is paused. This and the following methods read the cache, so the
+    /// transaction must have checked a lease.
     pub(super) fn is_any_paused(&self) -> bool {
         !self.queues.borrow().paused.is_empty()
     }
 
-    /// Whether this one is.
+    /// Returns whether `queue` is paused.
     pub(super) fn is_paused(&self, queue: Option<&QueueName>) -> bool {
         let paused = &self.queues.borrow().paused;
         !paused.is_empty() && paused.contains(queue.map_or(QueueName::DEFAULT, QueueName::as_str))
     }
 
-    /// The rows of a set's handlers of which jobs may be claimed, ascending.
+    /// Returns the lanes from which a handler set may claim, in ascending order.
     pub(super) fn set(&self, digest: i64) -> rusqlite::Result<Arc<[InQueue]>> {
         if let Some(set) = self.queues.borrow().sets.get(&digest) {
             return Ok(set.clone());
@@ -79,8 +79,8 @@ impl Tx<'_> {
         Ok(set)
     }
 
-    /// The seq of a handler's row for a queue, which is made if it has none, and is in all sets of the handler
-    /// then.
+    /// Returns the seq of a handler's row for a queue. A missing row is created and added to every
+    /// set that contains the handler.
     pub(super) fn row_in(&self, handler: &HandlerName, queue: &QueueName) -> rusqlite::Result<i64> {
         let of = HandlerQueue { handler: handler.clone(), queue: Some(queue.clone()) };
         if let Some(&seq) = self.queues.borrow().rows.get(&of) {

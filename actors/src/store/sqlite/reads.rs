@@ -183,7 +183,7 @@ pub(super) fn job(row: &Row<'_>) -> rusqlite::Result<JobRow> {
     Ok(JobRow { id, state, attempts, recorded, last_error, progress })
 }
 
-/// How far a job is; nothing, where somebody else has written there.
+/// Reads a job's progress from column `at`. Returns `None` if it is missing or malformed.
 pub(super) fn progress(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Progress>> {
     Ok(row.get_ref(at)?.as_str_or_null()?.and_then(Progress::parse))
 }
@@ -257,7 +257,7 @@ impl Operation for HandlersOf {
             )?
             .query_map([number(self.digest.0)], |row| name(row, 0, HandlerName::new))?
             .collect::<rusqlite::Result<Vec<_>>>()?;
-        // What another program made of the rows is no set that a node registered.
+        // If the digest differs, another program has changed the rows.
         let set = HandlerSet::new(names).unwrap_or_default().in_queues(queues_of(tx, self.digest)?);
         Ok(Ok((set.digest() == self.digest).then_some(set)))
     }

@@ -16,8 +16,11 @@ use super::operation::{Operation, Precedence, Reply};
 use super::prerequisites::{AFTER, CLOSE_LINKS};
 use super::reads::state;
 
-/// Older versions keep no link to a missing prerequisite. So one is also missing if a job was
-/// cancelled by a prerequisite (cause 3), but has no link that could have cancelled it.
+/// Selects a candidate for a manual retry.
+///
+/// Older versions store no dependency edge for a missing prerequisite. A prerequisite therefore
+/// also counts as missing if the job was cancelled by one (cause 3), but has no edge that could
+/// have caused that.
 pub(super) const CANDIDATE: &str = sql!("
     SELECT s.seq, s.unique_of || ' ' || s.tenant || ' ' || s.unique_key, (
         SELECT h.id FROM job_states o INDEXED BY unique_keys CROSS JOIN jobs h ON h.seq = o.seq

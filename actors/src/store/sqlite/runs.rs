@@ -25,7 +25,7 @@ const FLOW: &str = sql!("
             WHERE job = s.seq AND source GLOB 'undo *' AND ready_ms IS NULL
         ), has_output IS NOT NULL
     FROM job_states s WHERE seq = (SELECT seq FROM jobs WHERE id = ?1)");
-/// Makes an unfinished job due, without the traces of its attempts. A parked job has a negative `due_by`.
+/// Makes an unfinished job due, and resets its attempts. A parked job has a negative `due_by`.
 const RESTART: &str = sql!("
     UPDATE job_states SET state = " SCHEDULED ", due_ms = ?2, due_by = max(due_by, 0) | " STEADY ", owner = NULL,
         token = token + ?3, attempts = 0, crashes = 0, lapses = 0, suspect = 0, error = NULL, progress = NULL,
@@ -72,7 +72,7 @@ struct Flow {
     token: u64,
     priority: i16,
     replaced_by: Option<JobId>,
-    /// Without the steps.
+    /// The stored flow, without its steps.
     stored: StoredFlow,
 }
 
@@ -200,8 +200,8 @@ fn busy_descendant(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<Optio
     Ok(busy.into_iter().min())
 }
 
-/// Deletes the steps from `first` on, restores the signals that they had received, and parts with their
-/// children.
+/// Deletes the steps from `first` on and restores the signals that they had received. Cancels their
+/// attached children and forgets the detached ones.
 fn discard(tx: &Tx<'_>, flow: i64, first: i64) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(RESTORE_KEPT)?.execute((flow, first))?;
     let mut discard = tx.connection.prepare_cached(DISCARD)?;

@@ -1,6 +1,6 @@
 //! Searches jobs by passing the entries of an index to a [`Scanner`].
 //!
-//! SQLite does not seek by a comparison of rows that includes the rowid. A scan therefore continues
+//! SQLite cannot seek by a row-value comparison that includes the rowid. A scan therefore resumes
 //! with one statement for each column of the index, from the last column to the first.
 
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ use super::reads::state;
 
 /// The values of `due_by`, highest first. The last one is that of a parked job.
 const DUE_BYS: [i32; 9] = [7, 6, 5, 4, 3, 2, 1, 0, -7];
-/// The number of entries that a scan could read instead of looking into a lane.
+/// The cost of checking one lane, measured in index entries.
 const LANE_ROWS: u64 = 8;
 
 /// Selects entries in the order of an index.
@@ -86,7 +86,7 @@ pub(super) const QUEUED: [&str; 4] = [
         ORDER BY s.priority, s.tenant DESC, s.due_ms DESC, s.seq DESC")
     ),
 ];
-/// The next pair of a handler and a tenant that has unique keys. A comparison of rows would step over
+/// Selects the next handler and tenant pair that has unique keys. A row-value comparison would scan
 /// all entries of the previous pair.
 const NEXT_KEYS: &str = sql!("
     SELECT * FROM (
@@ -109,7 +109,7 @@ const AWAITS: &str = "
 const LANES: &str = "
     SELECT seq FROM handlers WHERE seq <= ?1 AND (?2 IS NULL OR name = ?2) AND (?3 IS NULL OR queue = ?3)
     ORDER BY seq DESC";
-/// Begins with the columns of a [`summary`].
+/// Selects a job's details, starting with the columns of a [`summary`].
 pub(super) const BODY: &str = "
     SELECT s.seq, j.id, j.handler, s.tenant, s.state, s.attempts, j.max_attempts, j.enqueued_ms,
         s.due_by, s.due_ms, s.finished_ms, o.id, s.error, j.key, j.priority, h.queue, (
@@ -134,8 +134,8 @@ pub(super) const DEPENDANTS: &str = "
     SELECT p.job FROM jobs j CROSS JOIN prerequisites p INDEXED BY awaited_by ON p.awaited = j.seq
     WHERE j.id = ?1";
 
-/// Returns the time up to which the jobs with `due_by` are due: all parked ones, and none that wait
-/// for other jobs.
+/// Returns the greatest `due_ms` at which a job with this `due_by` counts as due. Parked jobs
+/// always count, and jobs that wait for other jobs never do.
 fn due_until(tx: &Tx<'_>, due_by: i32) -> i64 {
     match due_by {
         ..0 => i64::MAX,
@@ -173,7 +173,7 @@ fn hit(tx: &Tx<'_>, row: &Row<'_>, has_preview: bool) -> rusqlite::Result<Hit> {
     })
 }
 
-/// A scan in progress. The methods that read entries return `true` if they have passed all of them.
+/// A scan in progress. The methods that read entries return `true` if they reached the end.
 struct Reader<'a> {
     tx: &'a Tx<'a>,
     scan: &'a Scan,
@@ -278,7 +278,7 @@ impl Reader<'_> {
                 false => Ok(()),
             });
             match read {
-                // A claim reports each that it meets, and sets it aside.
+                // A scan only skips the row. A claim that reaches the job marks it as dead.
                 Err(e) if is_of_the_row(&e) => tracing::warn!(
                     seq,
                     error = %e,
@@ -385,8 +385,8 @@ impl Operation for Scan {
         true
     }
 
-    /// Keeps many scans from adding up between two commits. Reading a row costs half as much as
-    /// writing one, at most.
+    /// Returns a size that limits how many scans run between two commits. Reading a row costs at
+    /// most half as much as writing one.
     fn units(&self) -> usize {
         self.rows.min(SCAN_ROWS_MAX).div_ceil(2) as usize
     }

@@ -1,7 +1,8 @@
 //! The SQLite schema, as one migration per version.
 //!
-//! `jobs` holds the data of a job that changes only if it continues. `job_states` is narrow and holds
-//! the mutable state under the same `seq`. Operators and other programs read the view `job`.
+//! `jobs` holds a job's data, which changes only if its flow continues with new arguments.
+//! `job_states` is narrow and holds the mutable state under the same `seq`. Operators and other
+//! programs read the view `job`.
 //!
 //! The `state` column holds the number of a [`JobState`](meshwork_protocol::job::JobState). The
 //! partial indexes use these numbers as literals, so a statement must do the same in order to use
@@ -12,8 +13,8 @@ use super::v7::VERSION_7;
 /// `PRAGMA application_id` of a meshwork database: "MESH".
 pub(super) const APPLICATION_ID: i32 = 0x4d45_5348;
 
-/// The migrations, in order. The first makes version 1 of an empty database; `PRAGMA user_version`
-/// is how many have run.
+/// The migrations, in order. The first takes an empty database to version 1. `PRAGMA user_version`
+/// counts the migrations that have run.
 pub(super) const MIGRATIONS: [&[&str]; 9] = [
     &[VERSION_1],
     &[VERSION_2],
@@ -100,17 +101,18 @@ JOIN nodes a ON a.seq = s.affinity
 LEFT JOIN nodes o ON o.seq = s.owner;
 ";
 
-/// What a job has in place of its handler's options, in milliseconds; null where it has none.
+/// Adds a job's overrides of its handler's options, in milliseconds. Null means no override.
 const VERSION_2: &str = "
 ALTER TABLE jobs ADD COLUMN backoff_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN backoff_max_ms INTEGER;
 ALTER TABLE jobs ADD COLUMN timeout_ms INTEGER;
 ";
 
-/// Who runs what, so that a claim takes only what its node can run. A row of `handler_sets` is one
-/// handler of the set that the digest names; a node's `handlers` is the digest of its own set. The
-/// handler leads each index: as a filter over jobs of other handlers it would cost a claim a scan of
-/// all of them.
+/// Records each node's handlers, so that a claim takes only jobs that its node can run.
+///
+/// `handler_sets` has one row per handler of each set, keyed by the set's digest. `nodes.handlers`
+/// is the digest of the node's set. The handler is the first column of each index, because a claim
+/// would otherwise scan all jobs of other handlers.
 const VERSION_3: &str = "
 -- One row: which store this is, and whose.
 CREATE TABLE store (
@@ -148,10 +150,11 @@ CREATE INDEX due ON job_states (handler, priority DESC, due_ms) WHERE state = 1;
 CREATE INDEX later ON job_states (handler, due_ms) WHERE state IN (0, 5);
 ";
 
-/// Two clocks. `due_by` says by which of them `due_ms` counts: 0 is the time of day, of jobs that are
-/// scheduled at one; 1 is the steady clock of the store, which no change of the time of day moves. The
-/// store keeps the last reading of it, with the run of the machine and its uptime at that moment, and how
-/// many there were.
+/// Adds the store's monotonic clock, which changes to the system time do not affect.
+///
+/// `due_by` selects the clock of `due_ms`: 0 is the wall clock, for jobs scheduled at a fixed time,
+/// and 1 is the monotonic clock. `store` keeps the latest reading, the boot id and uptime at that
+/// reading, and the number of readings.
 const VERSION_4: &str = "
 ALTER TABLE jobs ADD COLUMN delay_ms INTEGER;
 ALTER TABLE job_states ADD COLUMN due_by INTEGER NOT NULL DEFAULT 1;
@@ -174,10 +177,12 @@ ALTER TABLE store ADD COLUMN steady_ms INTEGER;
 ALTER TABLE store ADD COLUMN readings INTEGER NOT NULL DEFAULT 0;
 ";
 
-/// What an operator asks for: the errors of a job's last attempts, the failed, dead and cancelled jobs in
-/// the order in which they were accepted, and all that ended in the order of their ends. Only the last index
-/// costs a job that succeeds anything, a quarter of a microsecond. Spelled `state IN (4, 6, 7)` it cost two:
-/// SQLite makes a table of three numbers or more, each time that it compares.
+/// Supports operators' queries: the errors of a job's last attempts, an index of failed, dead and
+/// cancelled jobs in insertion order, and an index of finished jobs by completion time.
+///
+/// A successful job pays only for the last index, 0.25 microseconds. With the condition
+/// `state IN (4, 6, 7)` it cost 2 microseconds, because SQLite builds a table each time it
+/// evaluates a list of three or more values.
 const VERSION_5: &str = "
 CREATE TABLE attempt_errors (
     seq INTEGER NOT NULL,
@@ -195,8 +200,8 @@ UPDATE job_states SET tenant = (SELECT j.tenant FROM jobs j WHERE j.seq = job_st
     WHERE tenant = '';
 ";
 
-/// The terms of jobs, and `cause`, which tells outcomes of one state apart: the number of a
-/// [`Cause`](meshwork_protocol::job::Cause), or 0.
+/// Adds the terms of jobs, and the `cause` column, which distinguishes outcomes that share a state.
+/// It holds the number of a [`Cause`](meshwork_protocol::job::Cause), or 0.
 const VERSION_6: &str = "
 ALTER TABLE jobs ADD COLUMN at_most_once INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE jobs ADD COLUMN expires_at_ms INTEGER;

@@ -1,4 +1,4 @@
-//! Records the queues that a set of handlers is restricted to, and leaves the others out.
+//! Records the queues that a handler set is restricted to, and excludes all other queues.
 
 use meshwork_protocol::handlers::{HandlerSet, HandlersDigest};
 use meshwork_protocol::id::QueueName;
@@ -9,7 +9,7 @@ use super::columns::{name, number};
 use super::database::Tx;
 use super::remembered::InQueue;
 
-/// The SQL condition that the set with a digest serves a queue.
+/// Expands to a SQL condition: the handler set `$digest` serves `$queue`.
 macro_rules! serves {
     ($digest:literal, $queue:literal) => {
         concat!(

@@ -1,4 +1,5 @@
-//! Reads and commits [turns](meshwork_protocol::store::turns), and keeps the states of their keys.
+//! Reads and commits [serial chunks](meshwork_protocol::store::turns), and stores their keyed
+//! states.
 
 use meshwork_protocol::id::JobId;
 use meshwork_protocol::job::JobState;

@@ -9,7 +9,8 @@ use super::columns::number;
 use super::database::Tx;
 use super::operation::{Operation, Precedence, Reply};
 
-/// Reads the first `?2` rows of an index, and selects those that meet a condition. `?1` is the text.
+/// Reads the first `?2` rows of an index, and selects those that meet a condition. A job's error is
+/// returned only if it contains `?1`.
 macro_rules! suspects {
     ([$($rows:tt)+] $($condition:tt)+) => {
         sql!("
@@ -30,7 +31,8 @@ const IN_QUEUED: &str =
     suspects!(["due WHERE state = " QUEUED " AND handler = ?3"] "error IS NOT NULL");
 const IN_LATER: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms <= ?4"]
     "state = " FAILED " AND error IS NOT NULL");
-/// `?5` is whether `?4` is a time of the monotonic clock.
+/// Selects jobs that have waited for their serial key since `?4`. `?5` is true if that time is on
+/// the monotonic clock.
 const IN_BEHIND: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " BEHIND " + ?5 AND due_ms <= ?4"]
     "serial_key IS NOT NULL");
 const HALTED: &str = suspects!(["later WHERE state IN (" SCHEDULED ", " FAILED ") AND handler = ?3 AND due_by = " STEADY " AND due_ms > ?4"]
@@ -55,7 +57,7 @@ fn suspect(row: &Row<'_>, is_behind: bool) -> rusqlite::Result<Suspect> {
     })
 }
 
-/// A row that somebody has damaged is skipped.
+/// Returns the suspects that `sql` selects, skipping damaged rows.
 fn all(tx: &Tx<'_>, sql: &str, of: impl Params, is_behind: bool) -> rusqlite::Result<Vec<Suspect>> {
     let mut read = tx.connection.prepare_cached(sql)?;
     let rows = read.query_map(of, |row| Ok(suspect(row, is_behind).ok()))?;

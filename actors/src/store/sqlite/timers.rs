@@ -58,7 +58,8 @@ pub(super) fn timers_of(tx: &Tx<'_>, key: &StateKey) -> rusqlite::Result<Vec<Tim
     read.query_map((key.tenant.as_str(), &key.key), timer)?.collect()
 }
 
-/// Schedules a claimed timer again if the node `owner` has it. The timer keeps its place in the order.
+/// Reschedules a timer if the node `owner` has claimed it. The timer keeps its position in the
+/// actor's order.
 pub(super) fn postpone(
     tx: &Tx<'_>,
     owner: i64,

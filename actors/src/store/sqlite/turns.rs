@@ -18,8 +18,8 @@
 //! file of its own.
 //!
 //! The backoff between attempts is a constant 200 microseconds for the first 50 ms, because a
-//! process that sleeps longer gets fewer turns. It then grows to 2 ms, because 64 processes polling
-//! at the initial rate would occupy two CPUs.
+//! process that sleeps longer gets the lock less often. It then grows to 2 ms, because 64 processes
+//! polling at the initial rate would occupy two CPUs.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{File, TryLockError};
@@ -34,7 +34,7 @@ use crate::store::limits::{
     BUSY_FAIR, BUSY_PAUSE, BUSY_PAUSE_MAX, BUSY_WAIT, COURTESY_PART, OVERDUE, OVERDUE_PAUSE,
 };
 
-/// Lets `connection` wait up to `busy_wait` for others; the flag is still to come.
+/// Installs a busy handler that retries for up to `busy_wait`. It does not use the flag yet.
 pub(super) fn wait_in_short_pauses(
     connection: &mut Connection,
     busy_wait: Duration,
@@ -43,22 +43,23 @@ pub(super) fn wait_in_short_pauses(
     connection.busy_handler(Some(on_busy))
 }
 
-/// A connection's part in the turns at its file.
+/// One connection's fair access to the database's write lock.
 pub(super) struct Turns {
     flag: Arc<Flag>,
     busy_wait: Duration,
-    /// How long it lets others go first.
+    /// How long the connection yields to an overdue process.
     courtesy: Duration,
-    /// Whether a flag was up for longer than that while SQLite's lock was free: the process that has it up is
-    /// not asking, it was stopped. Until it is seen down.
+    /// Whether another process's flag is ignored until it is seen down. This is set if the flag
+    /// outlasted `courtesy` while SQLite's lock was free, which means that the process is
+    /// suspended.
     is_ignored: Cell<bool>,
     /// Whether [`exclusively`](Self::exclusively) is running.
     is_exclusive: Cell<bool>,
 }
 
 impl Turns {
-    /// For a `connection` to a database whose flag is `file`. From now on it raises the flag when it has
-    /// waited long for its turn, and goes on waiting up to `busy_wait`.
+    /// Creates the lock for `connection`, using `file` as the flag. The connection raises the flag
+    /// once it is overdue, and waits up to `busy_wait` in total.
     pub(super) fn new(
         connection: &mut Connection,
         file: File,
@@ -77,15 +78,16 @@ impl Turns {
         })
     }
 
-    /// Makes this the connection for which the thread waits when SQLite reports a lock.
+    /// Makes this thread's busy handler use this connection's timeout and flag.
     pub(super) fn resume(&self) {
         WAITER.set((self.busy_wait, Arc::downgrade(&self.flag)));
     }
 
-    /// Runs `begin`, which asks for SQLite's write lock, once nobody is overdue.
+    /// Runs `begin`, which takes SQLite's write lock, once no other process is overdue.
     pub(super) fn take<E>(&self, begin: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         self.resume();
-        // An exclusive turn may have a second transaction, after the first has failed.
+        // The flag may still be up, if this is the retry of a failed transaction in an exclusive
+        // section.
         self.flag.lower();
         let since = Instant::now();
         self.flag.ask(since);
@@ -117,7 +119,7 @@ impl Turns {
         outcome
     }
 
-    /// Lets the overdue go first. Returns `false` if another connection still has the flag up.
+    /// Yields to overdue processes. Returns `false` if another connection still has the flag up.
     fn others_went_first(&self, since: Instant) -> bool {
         let must_wait =
             if self.is_exclusive.get() { Flag::fails_to_rise } else { Flag::is_up_elsewhere };
@@ -133,21 +135,22 @@ impl Turns {
     }
 }
 
-/// The flag of a file, as one connection has it.
+/// One connection's handle to the flag.
 struct Flag {
     file: File,
-    /// While its turn is asked for: SQLite waits for other things too, and a connection that raised the flag then
-    /// would not lower it. One thread has all of this; the lock is for SQLite's handler, which must be
-    /// `Send`.
+    /// The pending request for the write lock, if any. SQLite also waits for other locks, and a
+    /// flag raised during those waits would never be lowered.
+    ///
+    /// Only one thread uses this. The mutex exists because SQLite's busy handler must be `Send`.
     asking: Mutex<Option<Request>>,
-    /// Whether the connection gives up as soon as it meets a lock.
+    /// Whether the connection fails immediately if a lock is busy.
     is_hasty: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
 struct Request {
     since: Instant,
-    /// Whether the lock was another's.
+    /// Whether the request has backed off because another connection held SQLite's lock.
     has_paused: bool,
     is_up: bool,
 }
@@ -157,9 +160,10 @@ impl Flag {
         self.asking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether another connection has it up. Only for one that has not.
+    /// Returns whether another connection has raised the flag. This connection must not have raised
+    /// it.
     fn is_up_elsewhere(&self) -> bool {
-        // Shared, so that those who look do not see each other.
+        // A shared lock keeps concurrent checks from mistaking each other for a raised flag.
         let locked = self.file.try_lock_shared();
         if locked.is_ok() {
             let _ = self.file.unlock();
@@ -180,12 +184,14 @@ impl Flag {
         self.asking().is_some_and(|asked| asked.has_paused)
     }
 
-    /// It may be raised from now on, until it is lowered.
+    /// Starts a lock request. The flag may be raised from now until `lower` is called.
     fn ask(&self, since: Instant) {
         *self.asking() = Some(Request { since, has_paused: false, is_up: false });
     }
 
-    /// SQLite has waited so long. Raises the flag if that is due; one at a time can, others try again.
+    /// Plans the next backoff after SQLite has waited for `waited`, and tries to raise the flag if
+    /// the request is overdue. Only one connection can hold the flag, so the others try again
+    /// later.
     fn pauses(&self, waited: Duration) -> Wait {
         if self.is_hasty.load(Ordering::Relaxed) {
             return Wait { waited: Duration::MAX, goes_first: false };
@@ -214,11 +220,11 @@ impl Drop for Asking<'_> {
     }
 }
 
-/// A pause between two tries.
+/// The state of a wait between two attempts to take a lock.
 struct Wait {
-    /// How long it has been in all.
+    /// The total time waited so far.
     waited: Duration,
-    /// Whether others wait before they try.
+    /// Whether this connection has raised the flag, so that others yield to it.
     goes_first: bool,
 }
 
@@ -230,7 +236,7 @@ thread_local! {
     static SINCE: Cell<Instant> = Cell::new(Instant::now());
 }
 
-/// SQLite's busy handler. Pauses and returns `true`, until the time limit has passed.
+/// SQLite's busy handler. Sleeps and returns `true` until the time limit has passed.
 fn on_busy(tries: i32) -> bool {
     if tries == 0 {
         SINCE.set(Instant::now());
@@ -246,9 +252,11 @@ fn on_busy(tries: i32) -> bool {
     is_patient
 }
 
-/// The pause of one that has waited this long already. It is the same for all for as long as a turn
-/// takes among a few processes: a process that pauses longer gets fewer turns. As short all the time, the tries of
-/// many processes would take all the time of a machine, that of the one with the lock included.
+/// Returns the backoff of a process that has already waited for `waited`.
+///
+/// The backoff is constant for as long as a wait among a few processes usually takes, because a
+/// process that sleeps longer gets the lock less often. It then grows, so that many polling
+/// processes do not take all CPU time from the lock's holder.
 fn pause_after(waited: Duration) -> Duration {
     (waited.saturating_sub(BUSY_FAIR) / 8).clamp(BUSY_PAUSE, BUSY_PAUSE_MAX)
 }
@@ -281,7 +289,7 @@ mod tests {
             self.asking().is_some_and(|asked| asked.is_up)
         }
 
-        /// As one that has asked since long ago raises it.
+        /// Raises the flag as an overdue connection would.
         fn raise(&self) -> Asking<'_> {
             self.ask(Instant::now() - OVERDUE);
             assert!(self.pauses(Duration::ZERO).goes_first);
@@ -352,7 +360,8 @@ mod tests {
         assert!(!own.1.is_ignored.get(), "the next one is waited for again");
     }
 
-    /// A crowd hands the flag on, so that it is always up; that is no reason to stop heeding it.
+    /// With many waiting processes, one of them always has the flag up. It must not be ignored
+    /// then.
     #[test]
     fn a_flag_that_is_up_while_others_write_is_heeded() {
         let folder = tempfile::tempdir().unwrap();
@@ -425,7 +434,7 @@ mod tests {
         assert!(own.1.is_ignored.get() && own.1.flag.is_up_elsewhere());
     }
 
-    /// What was waited for the flag counts.
+    /// The time spent yielding to another flag counts towards the total.
     #[test]
     fn the_wait_for_a_turn_is_counted_from_its_beginning() {
         let folder = tempfile::tempdir().unwrap();

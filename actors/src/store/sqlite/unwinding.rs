@@ -1,4 +1,4 @@
-//! Cancels the descendants of flows, and gives compensations their turns.
+//! Cancels the descendants of flows, and unblocks compensations in order.
 //! [`meshwork_protocol::store::unwinding`] has the rules.
 
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ const ADD_UNDOER: &str = "
     WHERE seq = (SELECT seq FROM jobs WHERE id = ?1) AND finished_ms IS NULL RETURNING seq";
 const REMOVE_UNDOER: &str = "DELETE FROM meshwork_undoers WHERE seq = ?1";
 
-/// The seq of an attached descendant unless it has been deleted, and its id.
+/// An attached descendant: its seq, or `None` if it was deleted, and its id.
 pub(super) type Member = (Option<i64>, JobId);
 
 /// Reads the columns `child` and `id` of an entry.
@@ -81,7 +81,8 @@ pub(super) fn is_busy(tx: &Tx<'_>, (seq, id): &Member) -> rusqlite::Result<bool>
     tx.connection.prepare_cached(IS_BUSY)?.exists((seq, id.as_bytes()))
 }
 
-/// Makes the hold of a flow that does not unwind last until the unwindings below it are over.
+/// Extends the hold of a flow that does not unwind itself, until its descendants have finished
+/// unwinding.
 pub(super) fn await_unwindings(tx: &Tx<'_>, seq: i64, flow: JobId) -> rusqlite::Result<()> {
     if !holds::has_hold(tx, flow)? {
         return Ok(());
@@ -158,8 +159,8 @@ pub(super) fn line_up(tx: &Tx<'_>, flow: JobId, job: JobId) -> rusqlite::Result<
     Ok(())
 }
 
-/// Gives the next compensation of a finished job its turn. If the job has nothing left to wait for,
-/// releases its hold and does the same for the flows that wait for it.
+/// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
+/// releases its hold and advances the flows that wait for it.
 pub(super) fn advance(tx: &Tx<'_>, seq: i64, job: JobId) -> rusqlite::Result<()> {
     tx.connection.prepare_cached(REMOVE_UNDOER)?.execute([seq])?;
     let (mut first, mut flows) = (tx.connection.prepare_cached(FIRST_WAIT)?, BTreeSet::from([job]));

@@ -1,4 +1,4 @@
-//! Finds what jobs wait for.
+//! Reads the reasons why jobs are waiting.
 
 use meshwork_protocol::id::{HandlerName, JobId, QueueName};
 use meshwork_protocol::store::ReadWaits;

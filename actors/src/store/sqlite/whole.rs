@@ -14,7 +14,7 @@ use rusqlite::Row;
 use super::columns::{name, number, unsigned};
 use super::database::Tx;
 
-/// A job as a claim has it, for [`claimed_job`].
+/// Selects the columns that [`claimed_job`] reads.
 macro_rules! claimed_job {
     ($arguments:literal, $from:literal) => {
         concat!(
@@ -73,7 +73,7 @@ pub(super) fn claimed_job(tx: &Tx<'_>, row: &Row<'_>) -> rusqlite::Result<Claime
     })
 }
 
-/// A time of day in column `at`, or a delay in the next one.
+/// Reads a wall-clock time from column `at`, or a delay from the next column.
 fn due(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Due>> {
     let ms = |at| -> rusqlite::Result<Option<u64>> {
         Ok(row.get::<_, Option<i64>>(at)?.map(i64::unsigned_abs))
@@ -82,7 +82,7 @@ fn due(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<Due>> {
     Ok(delay.or(ms(at)?.map(|unix_ms| Due::At { unix_ms })))
 }
 
-/// The same, to be written.
+/// Converts `due` to its two columns: a wall-clock time and a delay.
 pub(super) fn due_columns(due: Due) -> (i64, Option<i64>) {
     match due {
         Due::AtOnce => (0, None),
@@ -129,7 +129,7 @@ fn overrides(row: &Row<'_>) -> rusqlite::Result<Overrides> {
     Ok(Overrides { retry, timeout: at(16)? })
 }
 
-/// A duration as a column has it.
+/// Converts a duration to a column value in milliseconds.
 pub(super) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

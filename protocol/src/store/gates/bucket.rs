@@ -4,19 +4,19 @@ use crate::store::limits::TOKEN_BATCH_US;
 use crate::store::mesh_limits::Limit;
 use crate::time::micros;
 
-/// The stored state of a gate's rate limit. A gate without one has all of its tokens.
+/// The stored state of a gate's rate limit. A gate without a stored bucket has all of its tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bucket {
     /// When the bucket has all of its tokens again, in microseconds of the store's monotonic clock.
     pub full_at_us: u64,
-    /// The time per token. A bucket of another rate than its rule's counts as full, so a store
-    /// [converts](Self::converted) the buckets whose rule changes.
+    /// The time per token. A bucket whose rate differs from its rule's counts as full, so a store
+    /// [converts](Self::converted) buckets when their rule changes.
     pub interval_us: u64,
 }
 
 impl Bucket {
-    /// Returns the bucket under a new limit, or `None` if that has no rate. The spent tokens stay
-    /// spent, as far as the new burst holds them, and return at the new rate.
+    /// Converts the bucket to a new limit, or returns `None` if that limit has no rate. Spent
+    /// tokens stay spent, up to the new burst size, and refill at the new rate.
     pub fn converted(self, limit: Limit, now_ms: u64) -> Option<Self> {
         let Tokens { now_us, burst, bucket: Self { interval_us, .. } } =
             Tokens::new(limit, None, now_ms)?;
@@ -32,7 +32,7 @@ impl Bucket {
 pub(super) struct Tokens {
     now_us: u64,
     burst: u64,
-    /// Is full no earlier than now.
+    /// Invariant: `full_at_us` is not before `now_us`.
     bucket: Bucket,
 }
 
@@ -48,7 +48,7 @@ impl Tokens {
         Some(Self { now_us, burst, bucket: Bucket { full_at_us, interval_us } })
     }
 
-    /// The number of jobs that may start now.
+    /// Returns the number of jobs that may start now.
     pub(super) fn available(self) -> u64 {
         let Bucket { full_at_us, interval_us } = self.bucket;
         self.burst.saturating_sub((full_at_us - self.now_us).div_ceil(interval_us))
@@ -60,8 +60,9 @@ impl Tokens {
         Bucket { full_at_us: self.bucket.full_at_us.saturating_add(debt_us), ..self.bucket }
     }
 
-    /// Returns the bucket after `starts` starts since `since_ms` are undone. The time since then is
-    /// not refunded: without these starts, the bucket might have been full and gained nothing.
+    /// Returns the bucket after refunding `starts` starts that were made since `since_ms`. The
+    /// elapsed time is deducted from the refund, because without these starts the bucket might have
+    /// been full and gained nothing.
     pub(super) fn refund(self, starts: u64, since_ms: u64) -> Bucket {
         let held_us = self.now_us.saturating_sub(since_ms.saturating_mul(1_000));
         let refund_us = starts.saturating_mul(self.bucket.interval_us).saturating_sub(held_us);
@@ -70,7 +71,8 @@ impl Tokens {
 
     /// Returns when a claim is worthwhile again, in milliseconds, if `reserved` jobs start now.
     pub(super) fn refilled_at_ms(self, reserved: u64) -> u64 {
-        // Waiting for at most half of the burst loses no token to a full bucket.
+        // Wait for at most half of the burst, so that the bucket does not overflow and waste
+        // tokens.
         let batch = (TOKEN_BATCH_US / self.bucket.interval_us).min(self.burst / 2).max(1);
         let burst_us = self.burst.saturating_mul(self.bucket.interval_us);
         self.debit(reserved + batch).full_at_us.saturating_sub(burst_us).div_ceil(1_000)

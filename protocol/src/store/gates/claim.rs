@@ -27,16 +27,17 @@ use crate::store::requests::ClaimDue;
 use crate::time::micros;
 
 /// The time of a wake whose key is at its concurrency limit. Every claim checks such keys, so no
-/// other request has to report that it freed a permit. There are no more of them than held jobs.
+/// other request has to report that it freed a permit. The number of such keys is at most the
+/// number of held jobs.
 pub const ON_PERMIT: u64 = NUMBER_MAX;
 
-/// The time at which a claim has to look at the jobs of a limit key in one lane.
+/// The time at which a claim has to recheck the parked jobs of a limit key in one lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wake {
     /// The handler and queue of the jobs.
     pub lane: HandlerQueue,
-    /// The limit key. The empty key has no jobs: its wake only sets the timers of nodes, for the rate
-    /// of a tenant, queue or handler.
+    /// The limit key. An empty key has no parked jobs, and only makes nodes claim again when the
+    /// rate limit of a tenant, queue or handler has refilled.
     pub key: Arc<str>,
     /// The time by the store's monotonic clock, or [`ON_PERMIT`].
     pub at_ms: u64,
@@ -93,7 +94,7 @@ pub trait GatedJobs: WaitingJobs {
 /// Claims the jobs that `request` asks for and `rules` admit. The caller debits those that are started.
 ///
 /// # Errors
-/// The store's.
+/// Returns any error from the store.
 pub fn claim<S: GatedJobs>(
     store: &mut S,
     rules: &Rules,
@@ -139,11 +140,11 @@ struct Claiming<'a, S> {
 struct Taken {
     seq: u64,
     job: ClaimedJob,
-    /// The positions of its gates in the meter.
+    /// The positions of the job's gates in the meter.
     gates: Vec<usize>,
 }
 
-/// A key of which a claim has queued some parked jobs, and left others.
+/// A limit key that still has parked jobs after a claim has unparked some.
 struct Backlog {
     wake: Wake,
     /// The position of the key's gate in the meter.
@@ -186,8 +187,8 @@ impl<S: GatedJobs> Claiming<'_, S> {
         Ok(backlogs)
     }
 
-    /// Queues further jobs of the keys whose room is still unused, because their first jobs belong to
-    /// tenants that are at a limit. Returns whether there were any.
+    /// Unparks more jobs for keys that still have room because their first jobs belong to tenants
+    /// at a limit. Returns whether it unparked any.
     fn pass_over(&mut self, backlogs: &mut Vec<Backlog>) -> Result<bool, S::Error> {
         let has_skipped_tenants = !self.except.tenants.is_empty() || !self.except.kinds.is_empty();
         let (mut budget, mut has_unparked) = (PASS_OVER_MAX, false);
@@ -209,7 +210,8 @@ impl<S: GatedJobs> Claiming<'_, S> {
         Ok(has_unparked)
     }
 
-    /// Excludes the lanes of closed queues and handlers before any selection moves the tenants' turns.
+    /// Excludes the lanes of closed queues and handlers, before a selection advances the tenant
+    /// rotation.
     fn close_lanes(&mut self) -> Result<(), S::Error> {
         for lane in self.store.lanes()? {
             let queue = lane.queue.as_ref().map_or(QueueName::DEFAULT, QueueName::as_str);
@@ -255,7 +257,7 @@ impl<S: GatedJobs> Claiming<'_, S> {
                 break;
             }
         }
-        // The selections have also given turns to the tenants that were refused.
+        // The selections also advanced the rotation past refused tenants, so move it back.
         let closes_lane = |taken: &&Taken| {
             let gate = self.last_closed(&taken.gates).map(|at| &self.meter.readings[at].gate);
             gate.is_some_and(|(scope, _)| *scope >= LimitScope::Queue)
@@ -267,7 +269,8 @@ impl<S: GatedJobs> Claiming<'_, S> {
         Ok(())
     }
 
-    /// Returns a closed gate. The key comes last, because only parking has to write the job's row.
+    /// Returns one of the closed `gates`. A limit key is the last choice, because parking has to
+    /// write the job's row.
     fn last_closed(&self, gates: &[usize]) -> Option<usize> {
         gates.iter().copied().rfind(|at| self.meter.readings[*at].room() == 0)
     }
@@ -304,12 +307,13 @@ impl<S: GatedJobs> Claiming<'_, S> {
         Ok(())
     }
 
-    /// Notes when a closed gate admits the lane's jobs again.
+    /// Records when a closed gate will admit the lane's jobs again.
     fn note_wake(&mut self, lane: HandlerQueue, gate: usize) {
         let reading = &self.meter.readings[gate];
         let at_ms = match reading.room() {
             0 => opens_at(reading, 0, self.now_ms),
-            // The room is left to rivals, whose nodes may not take it.
+            // The permits are left to rivals. Check again later, in case their nodes do not take
+            // them.
             _ => self.now_ms + micros(RIVAL_CHECK) / 1_000,
         };
         let key = match &reading.gate {
@@ -360,10 +364,10 @@ impl<S: GatedJobs> Claiming<'_, S> {
     }
 }
 
-/// Returns when to look at a gate again whose room is used up by `unparked` jobs, or that has none.
+/// Returns when to recheck a gate that is closed, or whose room goes to the `unparked` jobs.
 fn opens_at(reading: &Reading, unparked: u64, now_ms: u64) -> u64 {
     let reserved = reading.unstarted + unparked;
-    // Jobs that have not started may never do so.
+    // A reserved job may never start, so recheck after a bounded time.
     let fallback = if reserved > 0 { now_ms + WAKE_FALLBACK_MS } else { ON_PERMIT - 1 };
     match reading.tokens {
         _ if reading.free_permits() == 0 => ON_PERMIT,

@@ -1,8 +1,9 @@
 //! An insert that claims its jobs under mesh-wide limits.
 //!
-//! A claim decides who gets the places of a limit that is reached. If more than half of a limit stays
-//! unused, no job waits for it, so an insert may take places too and save that second write. If an insert has more
-//! jobs than their key admits, it parks them, so that claims take them by priority and age.
+//! Normally a claim assigns the permits of a limit. If more than half of a limit stays unused, no
+//! job is waiting for it, so an insert may take permits itself and save the claim's write. If an
+//! insert has more jobs than their key admits, it parks them, so that claims take them by priority
+//! and age.
 
 use std::collections::HashMap;
 
@@ -11,10 +12,10 @@ use super::rules::{Names, Rules};
 use crate::store::mesh_limits::LimitScope;
 use crate::store::requests::Insert;
 
-/// What the limits mean for a new job.
+/// How an insert treats a new job under the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Admission {
-    /// The job is left to a claim, if it has gates.
+    /// If the job has gates, only a later claim may take it.
     #[default]
     ByClaim,
     /// The insert may claim the job in spite of its gates.
@@ -25,11 +26,12 @@ pub enum Admission {
 
 /// Returns the admission of each job of `insert`.
 ///
-/// To be granted, each of its gates must keep half of its room even if all jobs of the request were claimed, and the
-/// request must be [plain](Insert::is_plain). The caller debits the jobs that it starts.
+/// A job is granted if the request is [plain](Insert::is_plain), and each of the job's gates would
+/// keep half of its capacity even if all jobs of the request were claimed. The caller debits the
+/// jobs that it starts.
 ///
 /// # Errors
-/// The store's.
+/// Returns any error from the store.
 pub fn admit_insert<R: GateRows>(
     rules: &Rules,
     rows: &R,

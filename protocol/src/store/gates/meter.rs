@@ -7,7 +7,7 @@ use super::bucket::{Bucket, Tokens};
 use super::rules::{Gate, Names, Rules};
 use crate::store::mesh_limits::{Limit, LimitScope};
 
-/// The stored facts that the room at a gate follows from.
+/// The stored data from which a gate's room is computed.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
 pub trait GateRows {
     /// The error of the store.
@@ -20,32 +20,32 @@ pub trait GateRows {
     fn bucket(&self, gate: &Gate) -> Result<Option<Bucket>, Self::Error>;
 }
 
-/// The use of one gate.
+/// The current usage of one gate.
 #[derive(Clone, Debug)]
 pub(super) struct Reading {
     pub(super) gate: Gate,
     limit: Limit,
-    /// The claimed and running jobs.
+    /// The number of claimed and running jobs.
     held: u64,
-    /// The claimed jobs, each of which has a token set aside.
+    /// The number of claimed but unstarted jobs. Each has a token reserved.
     pub(super) unstarted: u64,
-    /// `None` without a rate, and until the bucket was read.
+    /// `None` if the limit has no rate, or the bucket has not been read yet.
     pub(super) tokens: Option<Tokens>,
 }
 
 impl Reading {
-    /// The number of further jobs that the concurrency limit admits.
+    /// Returns how many more jobs the concurrency limit admits.
     pub(super) fn free_permits(&self) -> u64 {
         self.limit.concurrency.map_or(u64::MAX, |most| u64::from(most).saturating_sub(self.held))
     }
 
-    /// The number of further jobs that may be claimed.
+    /// Returns how many more jobs may be claimed.
     pub(super) fn room(&self) -> u64 {
         let tokens = self.tokens.map(|tokens| tokens.available().saturating_sub(self.unstarted));
         self.free_permits().min(tokens.unwrap_or(u64::MAX))
     }
 
-    /// The room of the gate while it is unused.
+    /// Returns the gate's capacity when it is unused.
     pub(super) fn size(&self) -> u64 {
         size_of_limit(self.limit)
     }
@@ -56,8 +56,8 @@ impl Reading {
     }
 }
 
-/// The use of all gates during one request. The held jobs are counted once, when the first gate is
-/// read.
+/// The usage of all gates during one request. The held jobs are counted once, when the first gate
+/// is read.
 #[derive(Debug)]
 pub(super) struct Meter<'a> {
     rules: &'a Rules,
@@ -128,7 +128,7 @@ pub fn closed_gate<'a, R: GateRows>(
     }
 }
 
-/// The starts of one request, by the gates whose rates they count against.
+/// Counts the starts of one request per rate-limited gate.
 #[derive(Debug, Default)]
 pub struct Starts(BTreeMap<Gate, (Limit, u64)>);
 
@@ -140,11 +140,11 @@ impl Starts {
         }
     }
 
-    /// Returns the buckets that the store has to write for these starts. If `undone_since_ms` is set,
-    /// they were made at that time or later, and are being undone.
+    /// Returns the buckets that the store has to write for these starts. If `undone_since_ms` is
+    /// set, the starts happened at or after that time, and are refunded.
     ///
     /// # Errors
-    /// The store's.
+    /// Returns any error from the store.
     pub fn buckets<R: GateRows>(
         self,
         rows: &R,

@@ -1,7 +1,7 @@
 //! Keeps the order of a gate's waiting jobs across lanes that different nodes serve.
 //!
 //! A *rival* of a claim is a job that waits at the same gate, in a lane that the claim cannot take
-//! from. The claim leaves one place to each rival that comes before its own job, and reports the
+//! from. The claim leaves one permit for each rival that comes before its own job, and reports the
 //! rival's lane, so that the node can notify the nodes of that lane.
 
 use std::cmp::Reverse;
@@ -17,21 +17,21 @@ use crate::store::claims::{Affinity, DueJobs};
 use crate::store::limits::RIVALS_MAX;
 use crate::store::mesh_limits::LimitScope;
 
-/// The priority, due time and number of a waiting job. The lowest place goes first.
+/// The priority, due time and seq of a waiting job. The lowest sort key goes first.
 pub type Place = (Reverse<i16>, u64, u64);
 
 /// The waiting jobs of all nodes, in queues that are not paused.
 #[allow(clippy::missing_errors_doc, reason = "every error is the store's")]
 pub trait WaitingJobs: GateRows {
-    /// Lists the lanes that have parked jobs of `key`, or without a key, those that have queued jobs.
-    /// Each comes with whether the claiming node serves it.
+    /// Lists the lanes with parked jobs of `key`, or the lanes with queued jobs if `key` is `None`.
+    /// Each lane is paired with whether the claiming node serves it.
     fn waiting_lanes(&self, key: Option<&str>) -> Result<Vec<(HandlerQueue, bool)>, Self::Error>;
 
     /// Returns the first `max` parked jobs of a key in a lane.
     fn parked(&self, lane: &HandlerQueue, key: &str, max: usize)
     -> Result<Vec<Place>, Self::Error>;
 
-    /// Returns what [`first_queued`] finds in a lane.
+    /// Returns the result of [`first_queued`] for a lane.
     fn queued(
         &self,
         lane: &HandlerQueue,
@@ -40,11 +40,11 @@ pub trait WaitingJobs: GateRows {
     ) -> Result<Vec<Place>, Self::Error>;
 }
 
-/// Returns up to `max` queued jobs of a lane, the highest priorities first. They are of `tenant`, or
-/// else of each priority's first tenant.
+/// Returns up to `max` queued jobs of `tenant` in a lane, highest priority first. Without a
+/// `tenant`, uses the first tenant of each priority.
 ///
 /// # Errors
-/// Those of `due`.
+/// Returns any error from `due`.
 pub fn first_queued<D: DueJobs>(
     due: &mut D,
     lane: D::Handler,
@@ -69,16 +69,16 @@ pub fn first_queued<D: DueJobs>(
 /// The rivals of one claim. Gates are named by their positions in the claim's meter.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
-    /// The rivals at each gate that was looked at, in order.
+    /// The sorted rivals at each gate checked so far.
     at_gate: BTreeMap<usize, Vec<(Place, HandlerQueue)>>,
-    /// The gates at which the claim has left a place.
+    /// The gates at which the claim has left a permit for a rival.
     pub(super) contested: BTreeSet<usize>,
-    /// The lanes to which it has left places, each with its first job.
+    /// The lanes for which the claim has left permits, each with its first job.
     pub(super) lanes: BTreeMap<HandlerQueue, Rival>,
 }
 
 impl Rivals {
-    /// Returns `true` if all room at a gate belongs to rivals that come before `place`.
+    /// Returns `true` if all free permits of a gate belong to rivals that sort before `place`.
     pub(super) fn fill<S: WaitingJobs>(
         &mut self,
         store: &S,

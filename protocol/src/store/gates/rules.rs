@@ -20,7 +20,7 @@ impl<'a> Names<'a> {
         Self(LimitScope::ALL.map(|scope| scope.of(job)))
     }
 
-    /// Returns the names of a job that has only this one.
+    /// Returns a value with only the name for `scope` set.
     pub fn only(scope: LimitScope, name: &'a str) -> Self {
         Self(LimitScope::ALL.map(|of| (of == scope).then_some(name)))
     }
@@ -61,7 +61,8 @@ impl Patterns {
             if name.starts_with(&**prefix) {
                 return Some(rule);
             }
-            // Every prefix of the name sorts before this one, so it is also a prefix of this one.
+            // Any matching pattern sorts before `prefix`, so it is a prefix of both `name` and
+            // `prefix`.
             let common = name.chars().zip(prefix.chars()).take_while(|(a, b)| a == b);
             name = &name[..common.map(|(a, _)| a.len_utf8()).sum()];
         }
@@ -74,7 +75,7 @@ impl Rules {
         LimitScope::ALL.into_iter().all(|scope| !self.has_scope(scope))
     }
 
-    /// Returns `true` if any rule is of `scope`.
+    /// Returns `true` if `scope` has any rule.
     pub fn has_scope(&self, scope: LimitScope) -> bool {
         self.scopes[scope as usize].rules().next().is_some()
     }
@@ -129,19 +130,19 @@ impl Rules {
         self.gates(Names::of(job)).next().is_some()
     }
 
-    /// Returns the limit that a job has in the scope of a changed rule, if the change may concern it.
-    /// The store then revokes the job's claim unless it has started, and converts the gate's bucket.
+    /// Returns a job's limit in the scope of a changed rule, if the rule matches the job. The store
+    /// then revokes the job's claim unless it has started, and converts the gate's bucket.
     pub fn changed_limit(&self, changed: &LimitTarget, names: Names<'_>) -> Option<Limit> {
         let name = names.0[changed.scope as usize].filter(|name| changed.matches(name))?;
         self.limit(changed.scope, name)
     }
 
-    /// Returns the permit of a claimed job that changes hands, without counting its gates.
+    /// Returns the permit of a claimed job that changes owner, without measuring its gates.
     pub fn kept_permit(&self, job: &JobSpec) -> Permit {
         if self.restricts(job) { Permit::Spare } else { Permit::None }
     }
 
-    /// Lists the rules by target, without any jobs. [`Self::tally`] adds those.
+    /// Lists the rules by target, with zero job counts. [`Self::tally`] adds the counts.
     pub fn statuses(&self) -> Vec<LimitStatus> {
         let rules = self.scopes.iter().flat_map(Patterns::rules);
         let status =

@@ -14,7 +14,7 @@ use crate::store::requests::NewJob;
 /// Executes the request on `rows`.
 ///
 /// # Errors
-/// Those of the database.
+/// Returns any error from the database.
 pub fn close_turns<R: ActorRows>(
     rows: &mut R,
     request: &CloseTurns,
@@ -37,9 +37,9 @@ pub fn close_turns<R: ActorRows>(
 struct Changes<'a> {
     /// The followers, and then the leader.
     answered: Vec<(Stored, &'a Answer)>,
-    /// The timers that fire or are voided.
+    /// The timers that fire or are deleted.
     timers: Vec<Timer>,
-    /// The front that the message of a timer replaces.
+    /// The front message that a timer's message overtakes.
     overtaken: Option<Stored>,
 }
 

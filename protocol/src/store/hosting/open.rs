@@ -14,7 +14,7 @@ use crate::time::micros;
 /// Executes the request on `rows`.
 ///
 /// # Errors
-/// Those of the database.
+/// Returns any error from the database.
 pub fn open_turns<R: ActorRows>(
     rows: &mut R,
     request: &OpenTurns,

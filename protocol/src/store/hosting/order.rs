@@ -4,7 +4,7 @@ use super::rows::{Holder, Stored, Timer};
 use crate::job::{JobSpec, fired_origin};
 use crate::store::clock::{DueTime, StoreTime};
 
-/// The time on the steady clock since which a job has been due, and its seq.
+/// The monotonic time since which a job has been due, and its seq.
 type Place = (u64, u64);
 
 fn place(now: StoreTime, due: DueTime, seq: u64) -> Option<Place> {
@@ -25,17 +25,19 @@ impl Timer {
         self.place(now).is_some_and(|(since_ms, _)| now.steady_ms - since_ms >= ago_ms)
     }
 
-    /// Returns `true` if the timer is due, and became so before `message`.
+    /// Returns `true` if the timer is due, and became due before `message`.
     pub(super) fn precedes(&self, now: StoreTime, message: &Stored) -> bool {
         let other = place(now, message.due, message.seq);
         self.place(now).is_some_and(|own| other.is_none_or(|other| own < other))
     }
 
-    /// Returns `true` if the timer goes ahead of the front of a key that has no hold.
+    /// Returns `true` if the timer overtakes the key's front message. Assumes that the key has no
+    /// hold.
     pub(super) fn overtakes(&self, now: StoreTime, front: &Stored, spec: &JobSpec) -> bool {
         let may_be_moved = match front.holder {
             Holder::Nobody => true,
-            // The job scheduler runs the other jobs of the key, and their handlers may have begun.
+            // A job that is not a message is run by the job scheduler, so its handler may have
+            // started.
             Holder::Owner => spec.is_message(),
             Holder::Other => false,
         };

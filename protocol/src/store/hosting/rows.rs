@@ -22,7 +22,8 @@ pub enum Holder {
 }
 
 impl Holder {
-    /// Returns the holder of a job, given whether its row names the sender of the request.
+    /// Returns the holder of a job. `names_owner` is whether the job's owner is the sender of the
+    /// request.
     pub fn of(state: JobState, names_owner: bool) -> Self {
         match state {
             JobState::Claimed | JobState::Running if names_owner => Self::Owner,
@@ -53,7 +54,7 @@ pub struct Stored {
     pub is_expired: bool,
     /// Whether the job has an error, or the reason for a snooze.
     pub has_error: bool,
-    /// Whether the job, if it is dead, was interrupted and did not fail.
+    /// Whether a dead job died from an interruption rather than a failure.
     pub is_interrupted: bool,
 }
 
@@ -64,8 +65,8 @@ pub struct Timer {
     pub seq: u64,
     /// The job's id.
     pub id: JobId,
-    /// The [earlier](StoreTime::earlier) of the indexed time and the job's due time. The job is due
-    /// later once it has been scheduled again, and earlier if an operator has run or retried it.
+    /// The [earlier](StoreTime::earlier) of the indexed time and the job's due time. The two differ
+    /// after the job is rescheduled, or run or retried by an operator.
     pub due: DueTime,
     /// Whether any node has claimed the job and not started it.
     pub is_claimed: bool,
@@ -73,7 +74,8 @@ pub struct Timer {
     pub has_fired: bool,
 }
 
-/// A transaction of an owner whose lease is live. All errors are those of the database.
+/// A transaction on behalf of an owner with a live lease. Its methods fail only with database
+/// errors.
 pub trait ActorRows {
     /// An error of the database.
     type Error;
@@ -96,34 +98,37 @@ pub trait ActorRows {
     fn exists(&self, job: &JobId) -> Result<bool, Self::Error>;
     /// Returns `true` if a flow holds the key.
     fn has_hold(&self, key: &StateKey) -> Result<bool, Self::Error>;
-    /// Reads a whole job, unless its row is damaged. An ordinary claim sets such a row aside.
+    /// Reads a complete job, or returns `None` if its row is damaged. An ordinary claim marks such
+    /// a job as dead.
     fn job(&self, seq: u64) -> Result<Option<ClaimedJob>, Self::Error>;
     /// Returns an unfinished receiver and the number of its unread signals.
     fn unread_signals(&self, to: &Receiver) -> Result<Option<(JobId, usize)>, Self::Error>;
 
-    /// Claims a waiting job that has been due `since` then, and returns its new token.
+    /// Claims a waiting job that became due at `since`, and returns its new token.
     fn claim(
         &mut self,
         job: &Stored,
         since: DueTime,
         starts: bool,
     ) -> Result<FencingToken, Self::Error>;
-    /// Schedules a claimed timer again if the owner has it, and keeps its present time in the index.
+    /// Reschedules a timer if the owner has claimed it. The index keeps the timer's current due
+    /// time.
     fn postpone(&mut self, key: &StateKey, timer: &Timer, to: DueTime) -> Result<(), Self::Error>;
     /// Replaces a state, or deletes it if the new one has no record.
     fn write_state(&mut self, key: &StateKey, state: &State) -> Result<(), Self::Error>;
-    /// Makes a job succeed on the owner.
+    /// Marks a job as having succeeded on the owner.
     fn succeed(&mut self, job: &Stored, answer: &Answer) -> Result<(), Self::Error>;
     /// Inserts a job that has succeeded on the owner.
     fn record(&mut self, call: &Arc<JobSpec>, answer: &Answer) -> Result<(), Self::Error>;
     /// Inserts unclaimed jobs, and notifies nobody.
     fn insert(&mut self, jobs: Vec<NewJob>) -> Result<(), Self::Error>;
-    /// Queues a job that has just been inserted behind `front`, which goes behind without its claim.
+    /// Moves a newly inserted job to the front of its key. The previous `front` moves behind it and
+    /// loses its claim.
     fn overtake(&mut self, job: &JobId, front: &Stored) -> Result<(), Self::Error>;
     /// Deletes timers. One that an unfinished job waits for is cancelled instead.
     fn delete_timers(&mut self, timers: &[Timer]) -> Result<(), Self::Error>;
     /// Posts a signal, however many unread ones its receiver has.
     fn post(&mut self, signal: &PostSignal) -> Result<Posted, Self::Error>;
-    /// Releases the jobs that have waited for those that this transaction has finished.
+    /// Releases the jobs that were waiting for a job that finished in this transaction.
     fn settle(&mut self) -> Result<(), Self::Error>;
 }

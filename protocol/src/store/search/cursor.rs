@@ -8,8 +8,8 @@ use serde::{Serialize, Serializer};
 
 use crate::store::requests::Request;
 
-/// An index that a search reads. A search reads its sources in this order, which is the order in
-/// which a job moves through them, so that a job that advances meanwhile is not missed.
+/// An index that a search reads. A search reads the indexes in declaration order. Jobs move through
+/// them in the same order, so a job that advances during the search is not missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// All jobs, in the order of their acceptance.
@@ -48,7 +48,7 @@ impl Source {
 pub struct Place {
     /// The index.
     pub source: Source,
-    /// The number of a handler and queue.
+    /// The id of the lane: a handler in a queue.
     pub lane: i32,
     /// The kind of wait in [`Source::Later`], and the negated priority in [`Source::Queued`].
     pub rank: i32,
@@ -61,31 +61,31 @@ pub struct Place {
 }
 
 impl Place {
-    /// Returns the place before all entries of `source`.
+    /// Returns the position before all entries of `source`.
     pub const fn start(source: Source) -> Self {
         Self::start_of_lane(source, i32::MAX)
     }
 
-    /// Returns the place before all entries of a lane.
+    /// Returns the position before all entries of a lane.
     pub const fn start_of_lane(source: Source, lane: i32) -> Self {
         let tenant = String::new();
         Self { source, lane, rank: i32::MAX, tenant, due_ms: i64::MAX, seq: i64::MAX }
     }
 
-    /// Returns the position above which a scan continues if it reads the oldest job first.
+    /// Returns the seq after which an oldest-first scan continues.
     pub const fn seq_ascending(&self) -> i64 {
         if self.seq == i64::MAX { -1 } else { self.seq }
     }
 }
 
-/// Separates the jobs that a store had at some time from those that it accepted later.
+/// A point in time that separates a store's existing jobs from those accepted later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Horizon {
-    /// The position of the newest job.
+    /// The seq of the newest job.
     pub seq: i64,
-    /// The time itself, on the store's wall clock.
+    /// The time of the horizon, on the store's wall clock.
     pub at_ms: i64,
-    /// The latest time of acceptance. Only SQLite needs it, because it reuses the positions of the
+    /// The latest time of acceptance. Only SQLite needs it, because it reuses the seqs of the
     /// newest jobs once they are deleted.
     pub accepted_ms: i64,
 }

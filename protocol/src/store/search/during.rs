@@ -6,16 +6,17 @@ use std::str::FromStr;
 use crate::job::JobState;
 use crate::store::limits::ACCEPTANCE_SKEW_MAX_MS;
 
-/// Matches the jobs for which any of the chosen facts held within an interval.
+/// Matches the jobs that met any of the enabled conditions within an interval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct During {
     /// The interval, in milliseconds since the Unix epoch.
     pub ms: Range<u64>,
-    /// The job succeeded.
+    /// Matches jobs that succeeded.
     pub succeeded: bool,
-    /// One of its recorded attempts failed.
+    /// Matches jobs with a recorded attempt that failed.
     pub failed: bool,
-    /// It was accepted and not finished. Jobs that are still scheduled are no backlog, and do not match.
+    /// Matches jobs that were accepted and not finished. Jobs that are still scheduled are not part
+    /// of the backlog, and do not match.
     pub unfinished: bool,
 }
 
@@ -40,7 +41,8 @@ impl During {
             || (self.unfinished && was_unfinished)
     }
 
-    /// Returns `true` if neither a job accepted at this time nor one that was stored after it can match.
+    /// Returns `true` if a job accepted at this time is too late to match, and so are all jobs
+    /// stored after it.
     pub fn is_over_at(&self, accepted_ms: u64) -> bool {
         accepted_ms >= self.ms.end.saturating_add(ACCEPTANCE_SKEW_MAX_MS)
     }

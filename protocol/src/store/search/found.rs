@@ -14,14 +14,14 @@ use crate::store::operator::JobSummary;
 use crate::store::requests::Request;
 use crate::store::status::{JobStatus, Readiness};
 
-/// What a store reads of a job that matches.
+/// A matching job, as a store reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hit {
     /// The job's state, attempts and times.
     pub summary: JobSummary,
     /// The job's queue.
     pub queue: QueueName,
-    /// Where the job stands with its due time.
+    /// Whether the job is due, early or blocked.
     pub readiness: Readiness,
     /// The due time, converted to the wall clock.
     pub due_ms: u64,
@@ -33,7 +33,7 @@ pub struct Hit {
     pub waiting: Option<String>,
 }
 
-/// Returns the beginning of a job's arguments, without a character that is cut off.
+/// Returns the beginning of a job's arguments, truncated at a character boundary.
 pub fn preview(arguments: &[u8]) -> String {
     let start = &arguments[..arguments.len().min(PREVIEW_BYTES_MAX)];
     start.utf8_chunks().next().map(|chunk| chunk.valid().to_owned()).unwrap_or_default()
@@ -87,7 +87,8 @@ pub struct FoundJob {
 }
 
 impl FoundJob {
-    /// Returns `true` if `action` fits the job as it was found. The store may still refuse it.
+    /// Returns `true` if `action` applies to the job's status at the time of the search. The store
+    /// may still refuse it.
     #[doc(hidden)]
     pub fn allows(&self, action: BulkAction) -> bool {
         match action {
@@ -149,11 +150,11 @@ pub struct JobCount {
     pub count: u64,
     /// The cursor that continues the count, or `None` if it is complete.
     pub next: Option<SearchCursor>,
-    /// The cursor with which a bulk action covers only jobs accepted before the count began.
+    /// A cursor that restricts a bulk action to the jobs accepted before the count began.
     pub start: SearchCursor,
 }
 
-/// What one call of a bulk action has done.
+/// The progress made by one call of a bulk action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct BulkProgress {
@@ -166,7 +167,7 @@ pub struct BulkProgress {
 }
 
 impl BulkProgress {
-    /// Counts a step that has changed `changed` of `asked` jobs.
+    /// Adds a batch that has changed `changed` out of `asked` jobs.
     pub fn add(&mut self, asked: usize, changed: usize) {
         self.changed += changed as u64;
         self.skipped += asked.saturating_sub(changed) as u64;

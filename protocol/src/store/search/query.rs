@@ -80,7 +80,7 @@ impl JobQuery {
         self.statuses.is_empty() || self.statuses.contains(&status)
     }
 
-    /// Returns `waits_for` in the terms of a store.
+    /// Converts `waits_for` to the filter that stores apply.
     #[doc(hidden)]
     pub fn wait_filter(&self) -> Option<WaitFilter> {
         self.waits_for.as_deref().map(|text| WaitFilter::parse(text).unwrap_or_default())

@@ -1,9 +1,10 @@
-//! Finds the part of an error that may quote a job's data, so that a server which redacts that data can
-//! hide it. The leads contain no character that is special in a regular expression.
+//! Finds the part of an error that may quote a job's data, so that a server can redact it. The
+//! phrases below must contain no regular expression metacharacters.
 
-/// The words after which an error may quote data. Errors are stored as text, also by older nodes.
+/// The phrases after which an error may quote data. Matching on text is necessary because errors
+/// are stored as text, including by older nodes.
 const LEADS: [&str; 21] = [
-    // serde's own words, which find its message inside any other error, such as a handler's.
+    // Phrases from serde's messages, which may be embedded in any other error, such as a handler's.
     "invalid type: ",
     "invalid value: ",
     "unknown variant ",
@@ -30,7 +31,7 @@ const LEADS: [&str; 21] = [
     "cannot be written as JSON and read back: ",
 ];
 
-/// The ways in which a command ends. Its stderr follows the next colon.
+/// The phrases that describe how a command exited. The command's stderr follows the next colon.
 const COMMAND_LEADS: [&str; 5] = [
     "exit status: ",
     "exit code: ",

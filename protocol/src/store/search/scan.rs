@@ -17,9 +17,10 @@ use crate::store::operator::{JobPage, ListJobs, ListPlace};
 use crate::store::requests::Request;
 use crate::store::status::{JobStatus, Readiness, is_halted};
 
-/// Reads the entries of an index that follow a place, and returns the jobs that match a query.
+/// Reads the entries of an index after a position, and returns the jobs that match a query.
 ///
-/// It stops when it has `max` jobs, or has read `rows` entries or `bytes` of errors and arguments.
+/// The scan stops when it has found `max` jobs, or has read `rows` entries or `bytes` bytes of
+/// errors and arguments.
 #[derive(Clone, Debug)]
 pub struct Scan {
     /// The conditions.
@@ -73,7 +74,7 @@ impl Source {
         }
     }
 
-    /// Returns the sources that together hold each job of `query` once.
+    /// Returns the indexes to read so that each job of `query` is found exactly once.
     pub(super) fn of(query: &JobQuery) -> Vec<Self> {
         let is_within = |states: &[JobState]| query.states.iter().all(|it| states.contains(it));
         let is_needed = |source: &Self| {
@@ -168,7 +169,7 @@ pub struct Body<'a> {
     pub owner: Option<&'a str>,
     pub failed_on: Option<&'a str>,
     pub arguments: &'a str,
-    /// A store may omit it unless the query names a version.
+    /// The flow's version. A store may omit it unless the query names a version.
     pub version: Option<u32>,
     /// A store may omit this field and the following ones unless the query has a condition on them.
     pub unique: Option<&'a str>,
@@ -239,7 +240,7 @@ impl<'a> Scanner<'a> {
         self.rows += rows;
     }
 
-    /// Returns `true` if the job at the current place may match.
+    /// Returns `true` if the job at the current position may match.
     pub fn matches_head(&mut self, job: &Head<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let error =
@@ -256,7 +257,7 @@ impl<'a> Scanner<'a> {
             && self.error.as_ref().is_none_or(|it| error.is_some_and(|error| it.is_in(error)))
     }
 
-    /// Returns `true` if the job at the current place matches, given that its head does.
+    /// Returns `true` if the job at the current position matches, given that its head does.
     pub fn matches_body(&mut self, job: &Body<'_>) -> bool {
         let (scan, query) = (self.scan, &*self.scan.query);
         let nodes = [job.owner, job.failed_on];
@@ -278,12 +279,12 @@ impl<'a> Scanner<'a> {
             && self.arguments.as_ref().is_none_or(|it| it.is_in(job.arguments))
     }
 
-    /// Adds the job at the current place to the response.
+    /// Adds the job at the current position to the response.
     pub fn add(&mut self, hit: Hit) {
         self.hits.push((self.place.clone(), hit));
     }
 
-    /// Returns the response. `is_at_end` is whether the store has passed every entry.
+    /// Returns the response. `is_at_end` is whether the store has reached the end of the index.
     pub fn finish(self, is_at_end: bool) -> Scanned {
         let next = (!is_at_end || self.is_full()).then_some(self.place);
         Scanned { hits: self.hits, next }

@@ -10,9 +10,10 @@ pub struct Needle(Vec<String>);
 impl Needle {
     /// Prepares a search for `text`. Returns `None` if there is no text, which restricts nothing.
     ///
-    /// Some producers of JSON, such as Python and PostgreSQL's `jsonb`, put a space before and after
-    /// each field's name, so a text with such a name is searched for in both styles. Some also write
-    /// `ë` as `\u00eb`, which is found in the case of `text` and in lower case.
+    /// Some producers of JSON, such as Python and PostgreSQL's `jsonb`, put a space after each
+    /// colon and comma, so field names are searched for in both styles. Some also escape `ë` as
+    /// `\u00eb`. An escaped letter is found only in lower case, or in the case that it has in
+    /// `text`.
     pub fn new(text: Option<&str>) -> Option<Self> {
         let text = text.filter(|text| !text.is_empty())?;
         let mut spellings = Vec::new();
@@ -65,7 +66,7 @@ fn only(mut chars: impl Iterator<Item = char>) -> Option<char> {
     chars.next().filter(|_| chars.next().is_none())
 }
 
-/// Returns the capital of a small letter, if each of the two is the other's only counterpart.
+/// Returns the uppercase form of a lowercase letter, if the two map one-to-one.
 fn capital(small: char) -> Option<char> {
     only(small.to_uppercase()).filter(|it| *it != small && only(it.to_lowercase()) == Some(small))
 }

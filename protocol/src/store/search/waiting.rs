@@ -1,24 +1,26 @@
-//! Tells a suspended flow from a job that has not begun, and selects flows by what they wait for.
+//! Distinguishes suspended flows from unstarted jobs, and selects flows by what they wait for.
 
 use crate::job::JobState;
 
-/// The beginnings of the reasons with which a flow is suspended: a sleep, and then the waits.
+/// The prefixes of a suspended flow's snooze reason. The first is for a sleep, and the others are
+/// for waits.
 static REASONS: [&str; 3] =
     ["sleeping in the step `", "waiting for the signal `", "waiting for the children of `"];
 
-/// Returns what a flow is suspended for, given its stored state and error.
+/// Returns the reason why a flow is suspended, given its stored state and error.
 pub fn suspension(state: JobState, error: Option<&str>) -> Option<&str> {
     error.filter(|error| {
         state == JobState::Scheduled && REASONS.iter().any(|it| error.starts_with(it))
     })
 }
 
-/// The condition `JobQuery::waits_for`, in the terms of a store. The default matches no job.
+/// The form of `JobQuery::waits_for` that stores apply. The default matches no job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WaitFilter {
     /// The flow's [`suspension`] begins with one of these.
     pub reasons: &'static [&'static str],
-    /// The sources of an open wait contain this text, if each is between two line breaks.
+    /// A text that the sources of the flow's open waits must contain, with each source enclosed in
+    /// line breaks.
     pub source: Option<String>,
 }
 

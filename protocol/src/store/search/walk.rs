@@ -13,7 +13,7 @@ use crate::store::status::JobStatus;
 
 /// The progress of a search through the indexes that hold its jobs.
 ///
-/// Invariant: the place only advances, so a search ends however jobs change meanwhile.
+/// Invariant: the position only advances, so a search terminates even if jobs keep changing.
 #[derive(Clone, Debug)]
 pub struct Walk {
     query: Arc<JobQuery>,
@@ -23,7 +23,7 @@ pub struct Walk {
     /// Whether the caller has asked for finished jobs only.
     is_of_finished: bool,
     action: Option<BulkAction>,
-    /// `None` at the end.
+    /// The current position, or `None` at the end of the search.
     place: Option<Place>,
 }
 
@@ -46,8 +46,8 @@ impl Walk {
     /// Searches the jobs of `query` that `action` applies to.
     ///
     /// A retry takes the oldest job first, which requeues prerequisites before their dependants and
-    /// keeps the order of serial keys. Running jobs early skips those that have stored a step since
-    /// the horizon, because a job that it has woken may be asleep again further along the index.
+    /// keeps the order of serial keys. `RunNow` skips jobs that have stored a step since the
+    /// horizon, because a job that it has woken may be asleep again further along the index.
     pub fn for_action(action: BulkAction, query: &JobQuery, cursor: SearchCursor) -> Self {
         // A retry covers halted flows only if the query asks for them.
         let resumes = query.halted && action == BulkAction::Retry;
@@ -63,7 +63,7 @@ impl Walk {
         }
     }
 
-    /// Returns `true` unless the query names a group of errors that a scanned `job` is not in.
+    /// Returns `true` if `job` is in the query's error group, or the query names no group.
     pub fn is_in_group(&self, job: &JobSummary) -> bool {
         let error = || self.query.visible(job.error.as_deref().unwrap_or_default());
         self.group.is_none_or(|group| group == GroupId::of(&job.handler, error()))
@@ -92,7 +92,7 @@ impl Walk {
         })
     }
 
-    /// Moves to the `next` of a response.
+    /// Advances to a response's `next` position, or to the next index if that is `None`.
     pub fn advance(&mut self, next: Option<Place>) {
         let current = self.place.take();
         self.place = next.or_else(|| {

@@ -14,7 +14,7 @@ use crate::store::mesh_limits::{LimitStatus, SetLimit};
 use crate::store::queues::{HandlerQueue, unless_default};
 use crate::store::status::Readiness;
 
-/// The table has no numbers for its lanes, so it derives them from their names.
+/// Derives a lane's id from its names, because the table does not number its lanes.
 pub(super) fn lane_id(of: &HandlerQueue) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::default().hash_one(of) >> 1) as i64
 }

@@ -83,7 +83,7 @@ impl JobTable {
         seqs
     }
 
-    /// The first `start` are started as well, where they may be.
+    /// Claims the jobs `seqs`, and also starts the first `start` of them if they may start.
     pub(super) fn claim_rows(
         &mut self,
         now: StoreTime,

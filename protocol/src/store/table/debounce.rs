@@ -11,7 +11,7 @@ use crate::store::clock::StoreTime;
 use crate::store::debounce::{Leader, yields};
 
 impl JobTable {
-    /// Adds a job that was just inserted or replayed to its key, if it has one.
+    /// Adds a newly inserted or manually retried job to its debounce key, if it has one.
     pub(super) fn debounce(&mut self, now: StoreTime, seq: u64, is_replay: bool) {
         let row = &self.rows[&seq];
         let Some(key) = key_of(row) else { return };
@@ -25,7 +25,7 @@ impl JobTable {
         let mut bursts = self.bursts.of.remove(&key).unwrap_or_default();
         match bursts.last_mut().filter(|last| self.leader(last).is_replaceable(now.steady_ms)) {
             None => bursts.push(own),
-            // A replay must not override newer arguments.
+            // A manual retry must not override newer arguments.
             Some(last) if is_replay && (was_replaced || seq < last.leader) => {
                 last.replaced.insert(seq);
                 self.replace(seq, last.leader);
@@ -57,7 +57,8 @@ impl JobTable {
         self.bursts.changed.clear();
     }
 
-    /// Removes a replaced job that is being replayed from the burst in which it was cancelled.
+    /// Removes a replaced job that is being manually retried from the burst in which it was
+    /// cancelled.
     pub(super) fn leave_burst(&mut self, seq: u64) {
         let bursts = self
             .rows
@@ -122,7 +123,7 @@ impl JobTable {
     fn share_outcome(&mut self, burst: &Burst) {
         let Some(leader) = self.rows.get(&burst.leader).cloned() else { return };
         for &seq in &burst.replaced {
-            // A job that was cancelled by itself keeps that outcome.
+            // A job that was cancelled individually keeps that outcome.
             if self.rows.get(&seq).is_none_or(|row| row.state.is_final()) {
                 continue;
             }

@@ -9,7 +9,7 @@ use crate::store::limits::{EXPIRE_MAX, PROMOTE_MAX};
 use crate::store::queues::of_handler;
 
 impl JobTable {
-    /// Ends what has expired.
+    /// Cancels the jobs that have expired.
     pub(super) fn expire(&mut self, now: StoreTime) {
         let expired = ClockKind::ALL.into_iter().flat_map(|clock| {
             let at = |ms| DueTime { clock, ms };
@@ -39,7 +39,7 @@ impl JobTable {
         self.settle(now);
     }
 
-    /// Queues the jobs of these handlers whose time has come, but for those of paused queues.
+    /// Queues these handlers' jobs that have become due, except in paused queues.
     pub(super) fn promote(&mut self, now: StoreTime, handlers: &HandlerSet) {
         let later = handlers.names().flat_map(|name| of_handler(&self.later, name));
         let later = later.filter(|(of, _)| self.may_claim(handlers, of));

@@ -6,23 +6,23 @@ use crate::job::JobState;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Edges {
-    /// By the job that waits or has waited.
+    /// The prerequisites of each dependant, by the dependant's seq.
     pub(super) of: HashMap<u64, Waits>,
-    /// By the job that is waited for: who does, or did, and for which in its order.
+    /// The dependants of each job, each with the job's position in that dependant's list.
     pub(super) awaited_by: HashMap<u64, BTreeSet<(u64, u32)>>,
-    /// Jobs that have ended, and whose ends nobody has heard of yet.
+    /// The finished jobs whose dependants have not been updated yet.
     pub(super) ended: Vec<u64>,
-    /// The highest priority of those that became due since somebody asked.
+    /// The highest priority of the jobs that became due since the last `take_released`.
     pub(super) released: Option<i16>,
 }
 
-/// What a job waits for, in the order in which it names them.
+/// A job's prerequisites, in the order in which the job lists them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Waits {
     pub(super) edges: BTreeMap<u32, Edge>,
-    /// How many of them have not ended.
+    /// The number of unfinished prerequisites.
     pub(super) open: usize,
-    /// Whether one that must succeed was never stored, or was deleted without having succeeded.
+    /// Whether a required prerequisite was never stored, or was deleted without having succeeded.
     pub(super) has_missing: bool,
 }
 
@@ -34,7 +34,8 @@ pub(super) struct Edge {
 }
 
 impl Edges {
-    /// Makes a replayed job wait for the prerequisites at the sorted positions `open`, and no others.
+    /// Makes a retried job wait only for the prerequisites at the positions `open`, which must be
+    /// sorted.
     pub(super) fn reopen(&mut self, seq: u64, open: &[u32]) {
         let Some(waits) = self.of.get_mut(&seq) else { return };
         waits.open = open.len();
@@ -62,8 +63,8 @@ impl Edges {
         }
     }
 
-    /// One that a job waits for has ended; returns whether that must have succeeded, and how many are left. `None`
-    /// when it had ended before.
+    /// Marks the `nth` prerequisite of job `waits` as finished. Returns whether that prerequisite
+    /// must succeed, and how many remain unfinished. Returns `None` if it was already marked.
     pub(super) fn end(&mut self, waits: u64, nth: u32) -> Option<(bool, usize)> {
         let Waits { edges, open, .. } = self.of.get_mut(&waits)?;
         let edge = edges.get_mut(&nth).filter(|edge| !edge.has_ended)?;

@@ -1,4 +1,5 @@
-//! Ties children and compensations to their parents in the in-memory table, and reports outcomes.
+//! Adds children and compensations to their parents' mailboxes in the in-memory table, and reports
+//! outcomes.
 
 use super::letters::{Content, Letter};
 use super::{Apply, JobTable, Row};
@@ -66,13 +67,15 @@ impl JobTable {
         }
     }
 
-    /// Returns the seq of a job's parent, and the job's entry there with its number.
+    /// Returns the seq of a child's parent, and the number and content of the child's mailbox
+    /// entry.
     fn entry_of(&self, child: &Row) -> Option<(u64, u64, &Letter)> {
         let (parent, nth) = child.parent?;
         Some((parent, nth, self.rows.get(&parent)?.mail.get(nth)?))
     }
 
-    /// Makes the entry of a requeued child pending again. The child of an undoer is one again.
+    /// Makes the entry of a requeued child pending again. If its parent is an undoer, the child
+    /// becomes an undoer again.
     pub(super) fn reopen_entry(&mut self, now: StoreTime, child: u64) {
         if let Some((parent, nth, _)) = self.entry_of(&self.rows[&child]) {
             self.mail(parent).change(nth, |it| (it.ready_ms, it.payload) = (None, None));
@@ -83,7 +86,7 @@ impl JobTable {
         }
     }
 
-    /// Hands the attached children of a deleted job to the parent that it was attached to.
+    /// Reattaches the attached children of a deleted job to their grandparent.
     pub(super) fn hand_over(&mut self, deleted: &Row) {
         let entry = self.entry_of(deleted).filter(|(.., entry)| entry.attached().is_some());
         let Some((parent, nth, entry)) = entry else { return };
@@ -101,7 +104,8 @@ impl JobTable {
         }
     }
 
-    /// Applies the snoozes and ends of jobs that have a mailbox, a parent or a part in an unwinding.
+    /// Processes the snoozed and finished jobs that have a mailbox or a parent, or are part of an
+    /// unwinding.
     pub(super) fn settle_mail(&mut self, now: StoreTime) {
         while !self.unsettled_mail.is_empty() {
             for seq in std::mem::take(&mut self.unsettled_mail) {

@@ -46,8 +46,10 @@ impl JobTable {
         claimed
     }
 
-    /// Takes a token from each rate that applies to the jobs, which have just started. With `undone`,
-    /// it returns the tokens of jobs that had been due for that long when they started.
+    /// Takes a token from each rate limit of `jobs`, which have just started.
+    ///
+    /// If `undone` is set, the tokens are refunded instead. Its value is how long the jobs had been
+    /// due when they started.
     pub(super) fn debit(
         &mut self,
         now: StoreTime,
@@ -173,7 +175,7 @@ impl GatedJobs for Claiming<'_> {
 
     fn park(&mut self, seq: u64) -> Result<(), Infallible> {
         self.table.change(seq, |row| {
-            // The text of a scheduled job would be taken for the reason of a snooze.
+            // The `error` of a scheduled job would be read as a snooze reason.
             row.state = if row.error.is_some() { JobState::Failed } else { JobState::Scheduled };
             row.is_parked = true;
         });

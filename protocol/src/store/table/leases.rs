@@ -15,7 +15,7 @@ use crate::store::requests::{
 use crate::store::rules::{HeldJob, LeaseEnd, next_generation};
 
 impl JobTable {
-    /// Takes from `node` everything that it holds.
+    /// Revokes all claims of `node`.
     fn orphan(&mut self, now: StoreTime, node: &NodeId, end: LeaseEnd) -> Reaped {
         let seqs: Vec<u64> = self.held.get(node).into_iter().flatten().copied().collect();
         let rows = seqs.iter().filter_map(|seq| self.rows.get(seq));

@@ -25,7 +25,7 @@ pub(super) enum Content {
         id: Arc<str>,
         is_read: bool,
     },
-    /// The `seq` tells a deleted child from a new job with its id.
+    /// A child job. The `seq` distinguishes a deleted child from a new job with the same id.
     Child {
         id: JobId,
         seq: u64,
@@ -39,19 +39,19 @@ impl Letter {
         matches!(self.content, Content::Signal { is_read: true, .. })
     }
 
-    /// Returns the seq of the child, if this is the entry of one.
+    /// Returns the child's seq, if this is a child entry.
     pub(super) fn child(&self) -> Option<u64> {
         let Content::Child { seq, .. } = self.content else { return None };
         Some(seq)
     }
 
-    /// Returns the seq and id of the child, if this is the entry of an attached one.
+    /// Returns the child's seq and id, if this is the entry of an attached child.
     pub(super) fn attached(&self) -> Option<(u64, JobId)> {
         let Content::Child { id, seq, is_attached: true } = self.content else { return None };
         Some((seq, id))
     }
 
-    /// Makes this the entry of a descendant whose step was discarded.
+    /// Moves the entry to the adopted source, because the child's step was discarded.
     pub(super) fn adopt(&mut self) {
         (self.source, self.payload) = (Source(Source::ADOPTED.into()), None);
     }
@@ -59,10 +59,11 @@ impl Letter {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Letters {
-    /// Numbered in the order of their arrival. No number is used twice.
+    /// The entries, numbered in order of arrival. No number is reused.
     letters: BTreeMap<u64, Letter>,
     next: u64,
-    /// All but the received signals, by the time at which they became ready.
+    /// The entries of each source except received signals, ordered by the time at which they became
+    /// ready.
     unread: BTreeMap<Source, BTreeSet<(Option<u64>, u64)>>,
     signals: BTreeMap<(Source, Arc<str>), u64>,
     unread_signals: usize,
@@ -116,8 +117,8 @@ impl Letters {
         if source.signal_name().is_some() { Some(first) } else { unread.last()?.0 }
     }
 
-    /// Returns the time and number of each unread signal of `source`, or the highest ones among its jobs
-    /// if all have finished.
+    /// Returns the time and number of each unread signal of `source`. For a source of jobs that
+    /// have all finished, returns the latest time and the highest number.
     pub(super) fn arrivals(&self, source: &Source) -> Vec<(u64, u64)> {
         let unread = self.unread.get(source).into_iter().flatten();
         if source.signal_name().is_some() {
@@ -126,7 +127,8 @@ impl Letters {
         Vec::from_iter(self.ready_ms(source).zip(unread.map(|(_, nth)| *nth).max()))
     }
 
-    /// Returns the number of the oldest unread signal of `source`, or those of all its jobs in order.
+    /// Returns the numbers of the entries that a wait on `source` reads: the oldest unread signal,
+    /// or all jobs in order.
     pub(super) fn next_of(&self, source: &Source) -> Vec<u64> {
         let count = if source.signal_name().is_some() { 1 } else { usize::MAX };
         let unread = self.unread.get(source).into_iter().flatten();
@@ -135,7 +137,8 @@ impl Letters {
         numbers
     }
 
-    /// Returns the numbers of a step's children, and of the descendants that those have handed over.
+    /// Returns the entry numbers of a step's children, and of the descendants that they have handed
+    /// over.
     pub(super) fn started_by(&self, step: &str) -> Vec<u64> {
         let children = Source::of_step(step, Tie::Attached);
         [children.adopted(), children].map(|it| self.next_of(&it)).concat()
@@ -155,7 +158,7 @@ impl Letters {
         }
     }
 
-    /// Makes a signal unread with this payload, or received without one.
+    /// Marks a signal as unread with `payload`, or as received if `payload` is `None`.
     pub(super) fn set_unread(&mut self, nth: u64, payload: Option<Arc<str>>) {
         self.change(nth, |letter| {
             if let Content::Signal { is_read, .. } = &mut letter.content {

@@ -28,12 +28,12 @@ pub(super) struct Gates {
 }
 
 impl Gates {
-    /// Whether claims have anything to do for limits, including those that were removed.
+    /// Returns `true` if there are rules, or removed rules have left state for claims to clean up.
     pub(super) fn are_in_use(&self) -> bool {
         !(self.rules.is_empty() && self.wakes.is_empty() && self.buckets.is_empty())
     }
 
-    /// Whether a new job would join other parked jobs.
+    /// Returns `true` if the job's limit key already has parked jobs in its lane.
     pub(super) fn parks(&self, job: &JobSpec) -> bool {
         let key = job.terms.limit.as_deref();
         key.is_some_and(|key| self.wakes.contains(&HandlerQueue::of(job), key))

@@ -1,6 +1,6 @@
-//! What the in-memory table records about a lease for operators.
+//! The in-memory table's operator-facing data about leases.
 
-/// The notes on one lease. They end with it.
+/// Operator-facing data about one lease. It is deleted when the lease ends.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeNotes {
     pub(super) renewed_ms: u64,

@@ -9,18 +9,20 @@ use crate::store::limits::PREREQUISITES_PAGE_MAX;
 use crate::store::prerequisites::{PrerequisitePage, ReadPrerequisites, Waiting};
 
 impl JobTable {
-    /// The highest priority of the jobs that became due since this was asked last, because others had ended.
+    /// Returns the highest priority of the jobs that became due since the last call because other
+    /// jobs finished.
     pub fn take_released(&mut self) -> Option<i16> {
         self.edges.released.take()
     }
 
-    /// Has the nodes notified of a job that may have become due.
+    /// Requests a nudge for a job that may have become due.
     pub(super) fn nudge_for(&mut self, seq: Option<u64>) {
         let priority = seq.and_then(|seq| Some(self.rows.get(&seq)?.spec.priority));
         self.edges.released = self.edges.released.max(priority);
     }
 
-    /// A job that was inserted now waits for others, or has failed with one of them.
+    /// Records the prerequisites of a newly inserted job. Cancels the job if a required one has
+    /// already failed.
     pub(super) fn wait_for(&mut self, now: StoreTime, Waiting { job, after }: &Waiting) {
         let Some(&seq) = self.seqs.get(job) else { return };
         let (mut waits, mut has_failed) = (Waits::default(), false);
@@ -40,7 +42,7 @@ impl JobTable {
         let is_open = waits.open > 0;
         self.edges.of.insert(seq, waits);
         self.keep_prerequisites(seq);
-        // A later job of the request may have found it expired.
+        // Inserting a later job of the same request may have expired this one.
         if self.rows.get(&seq).is_none_or(|row| row.state.is_final()) {
             return;
         }
@@ -54,7 +56,7 @@ impl JobTable {
         }
     }
 
-    /// What a job depends on has not succeeded.
+    /// Cancels a job because a required prerequisite did not succeed.
     fn fail(&mut self, now: StoreTime, seq: u64) {
         self.change(seq, |row| {
             row.state = JobState::Cancelled;
@@ -63,7 +65,7 @@ impl JobTable {
         });
     }
 
-    /// A job has ended, or lives again.
+    /// Updates the dependency graph after a job has finished or been requeued.
     pub(super) fn note_end(&mut self, seq: u64) {
         if self.edges.awaited_by.contains_key(&seq) {
             self.edges.ended.push(seq);
@@ -71,14 +73,16 @@ impl JobTable {
         self.keep_prerequisites(seq);
     }
 
-    /// What a job has waited for is kept until that has ended.
+    /// Updates whether the job's prerequisites may be deleted. They are kept until the job has
+    /// finished.
     fn keep_prerequisites(&mut self, seq: u64) {
         let waits = self.edges.of.get(&seq);
         let jobs = waits.into_iter().flat_map(|waits| waits.edges.values()).map(|edge| edge.job);
         jobs.collect::<Vec<_>>().into_iter().for_each(|job| self.keep(job));
     }
 
-    /// Puts a job that has ended where it will be forgotten, or not.
+    /// Adds a finished job to the index of deletable jobs, or removes it while a dependant needs
+    /// it.
     fn keep(&mut self, seq: u64) {
         let Some(row) = self.rows.get(&seq).filter(|row| row.state.is_final()) else { return };
         let place = (row.finished_ms, seq);
@@ -89,14 +93,14 @@ impl JobTable {
         }
     }
 
-    /// Whether a job that has waited for this one, or does, has not ended.
+    /// Returns `true` if the job has an unfinished dependant.
     pub(super) fn is_awaited(&self, seq: u64) -> bool {
         let awaited_by = self.edges.awaited_by.get(&seq).into_iter().flatten();
         let mut rows = awaited_by.filter_map(|(waits, _)| self.rows.get(waits));
         rows.any(|row| !row.state.is_final())
     }
 
-    /// Tells those who wait for jobs that have ended, and whom that ends.
+    /// Releases or cancels the dependants of finished jobs, recursively.
     pub(super) fn settle(&mut self, now: StoreTime) {
         self.settle_bursts();
         self.settle_mail(now);
@@ -128,7 +132,8 @@ impl JobTable {
     pub(super) fn release(&mut self, now: StoreTime, seq: u64) {
         let priority = self.change(seq, |row| {
             row.is_after = false;
-            // By the steady clock: a time of day that is ahead, and then set right, would hold the job back.
+            // Use the monotonic clock. A wall clock that is ahead and then corrected would delay
+            // the job.
             if now.until(row.due) == 0 {
                 row.due = now.after(0);
             }

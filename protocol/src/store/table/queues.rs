@@ -12,7 +12,8 @@ use crate::store::queues::{
 };
 
 impl JobTable {
-    /// Whether a queue is paused, as [`Terms::queue`](crate::job::Terms::queue) has it.
+    /// Returns `true` if `queue` is paused. `None` is the default queue, as in
+    /// [`Terms::queue`](crate::job::Terms::queue).
     pub(super) fn is_paused(&self, queue: Option<&QueueName>) -> bool {
         !self.paused.is_empty()
             && match queue {
@@ -21,18 +22,20 @@ impl JobTable {
             }
     }
 
-    /// Whether a node with these handlers may claim from a queue of one of them.
+    /// Returns `true` if a node with `handlers` serves the lane's queue, and the queue is not
+    /// paused.
     pub(super) fn may_claim(&self, handlers: &HandlerSet, of: &HandlerQueue) -> bool {
         handlers.serves(of.queue.as_ref()) && !self.is_paused(of.queue.as_ref())
     }
 
-    /// Whether the queue of a job is paused.
+    /// Returns `true` if the job's queue is paused.
     pub fn is_held_back(&self, job: &JobId) -> bool {
         let row = self.seqs.get(job).and_then(|seq| self.rows.get(seq));
         row.is_some_and(|row| self.is_paused(row.spec.terms.queue.as_ref()))
     }
 
-    /// Those of these handlers that have due jobs which may be claimed, each with its highest priority.
+    /// Returns the lanes of these handlers that have claimable due jobs, each with its highest
+    /// priority.
     pub(super) fn levels(&self, handlers: &HandlerSet) -> Vec<(&HandlerQueue, i16)> {
         let due = handlers.names().flat_map(|name| of_handler(&self.due, name));
         let due = due.filter(|(of, _)| self.may_claim(handlers, of));

@@ -37,7 +37,7 @@ impl Apply<Lookup> for JobTable {
     }
 }
 
-/// Counts the finished jobs that were forgotten too.
+/// The counts include finished jobs that were evicted.
 impl Apply<CountJobs> for JobTable {
     fn apply(&mut self, _: StoreTime, CountJobs: &CountJobs) -> StoreResult<Counts> {
         Ok(self.counts)

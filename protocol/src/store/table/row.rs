@@ -18,10 +18,10 @@ use crate::store::output::Chunk;
 use crate::store::requests::JobRow;
 use crate::store::rules::{Charges, failure, outcome};
 
-/// A handler, a tenant, and a key of which they have one job at most.
+/// A handler, a tenant and a unique key. At most one unfinished job has each combination.
 pub(super) type UniqueKey = (HandlerName, Tenant, Arc<str>);
 
-/// A tenant, and a key of which its jobs run one after another.
+/// A tenant and a serial key. Jobs that share both run one at a time.
 pub(super) type SerialKey = (Tenant, Arc<str>);
 
 #[derive(Clone, Debug)]
@@ -31,53 +31,58 @@ pub(super) struct Row {
     pub(super) inherits: Inherits,
     pub(super) affinity: NodeId,
     pub(super) state: JobState,
-    /// When it is or became due; by the steady clock, unless it is scheduled.
+    /// When the job is or became due. Only a scheduled job can have a wall-clock time.
     pub(super) due: DueTime,
     /// The original due time of an actor's timer.
     pub(super) timer_due: Option<DueTime>,
-    /// The node that holds it, if it is claimed or running. Its older generations hold nothing:
-    /// registering a new one requeues their jobs.
+    /// The node that has claimed or is running the job. No generation is stored, because
+    /// registering a new generation requeues the jobs of the older ones.
     pub(super) owner: Option<NodeId>,
     pub(super) token: FencingToken,
     pub(super) attempts: u32,
-    /// Orders the jobs that run.
+    /// The sequence number of the job's start, which orders running jobs.
     pub(super) started: u64,
     /// The wall-clock time of the latest start.
     pub(super) started_ms: Option<u64>,
     /// The duration of the successful attempt.
     pub(super) ran_ms: Option<u64>,
-    /// Nothing once a handler has begun it and it waits again.
+    /// The expiry time. It is cleared when the job is requeued after its handler has run.
     pub(super) expires: Option<DueTime>,
-    /// Another of its serial key is ahead of it: it is scheduled, and not due at any time.
+    /// Whether the job waits for its serial key. It is then scheduled, and never becomes due by
+    /// time alone.
     pub(super) is_behind: bool,
-    /// The same because jobs that it names have not ended, or its turn as a compensation has not come.
+    /// Like `is_behind`, but the job waits for prerequisites, or is a compensation that is not next
+    /// yet.
     pub(super) is_after: bool,
-    /// It is due, but hidden from claims until its limit key has room. It is scheduled or failed.
+    /// Whether the job is due but hidden from claims until its limit key has room. Its state is
+    /// then scheduled or failed.
     pub(super) is_parked: bool,
-    /// The newer job of its debounce key that has replaced it.
+    /// The newer job of the same debounce key that has replaced this one.
     pub(super) replaced_by: Option<JobId>,
     pub(super) charges: Charges,
-    /// It may have taken its node down, and has not returned since.
+    /// Whether the job is a crash suspect: it may have crashed its node, and its handler has not
+    /// returned since.
     pub(super) is_suspect: bool,
     /// The last error, or the reason for the snooze while the job is scheduled.
     pub(super) error: Option<String>,
     pub(super) result: Option<Arc<str>>,
     pub(super) cause: Option<Cause>,
-    /// Somebody has cancelled it while it ran.
+    /// Whether the job was cancelled while it ran.
     pub(super) is_cancelled: bool,
-    /// When it ended, by the time of day.
+    /// The wall-clock time at which the job finished.
     pub(super) finished_ms: u64,
-    /// As its handler has said last.
+    /// The latest progress that the handler reported.
     pub(super) progress: Option<Progress>,
-    /// Of its last attempts.
+    /// The errors of the job's most recent attempts.
     pub(super) errors: Vec<(AttemptError, AttemptRecord)>,
-    /// See [`StoredFlow`](crate::store::runs::StoredFlow) for these three.
+    /// See [`StoredFlow`](crate::store::runs::StoredFlow) for `run`, `fresh_run` and `version`.
     pub(super) run: u32,
     pub(super) fresh_run: u32,
     pub(super) version: u32,
-    /// An ancestor has been compensated or has discarded it, so it can never be retried.
+    /// Whether an ancestor has been compensated or has discarded the job, which then can never be
+    /// retried.
     pub(super) is_undone: bool,
-    /// In the order in which they were stored.
+    /// The steps, in the order in which they were stored.
     pub(super) steps: StepList,
     /// The chunks of the job's output, oldest first.
     pub(super) output: Vec<Chunk>,
@@ -98,7 +103,7 @@ impl Row {
         self.token = self.token.next().max(FencingToken(floor));
     }
 
-    /// It is nobody's any more, and waits in this state, unless somebody has cancelled it.
+    /// Clears the owner and moves the job to `state`, or to `Cancelled` if the job was cancelled.
     pub(super) fn wait(&mut self, now: StoreTime, state: JobState) {
         self.owner = None;
         self.state = if self.is_cancelled { JobState::Cancelled } else { state };
@@ -107,7 +112,8 @@ impl Row {
         }
     }
 
-    /// Notes the error of the attempt that ends now. Before its owner and its number are forgotten.
+    /// Records the error of the attempt that is finishing. Call this before the owner and the
+    /// attempt count change.
     pub(super) fn fail(&mut self, now: StoreTime, error: &str, run: Option<&Run>) {
         self.error = Some(error.into());
         let Some(node) = self.owner.clone() else { return };
@@ -155,7 +161,7 @@ impl Row {
         }
     }
 
-    /// When it expires, if it may now.
+    /// Returns the expiry time, if the job can expire in its current state.
     pub(super) fn expires(&self) -> Option<DueTime> {
         let waits =
             matches!(self.state, JobState::Scheduled | JobState::Queued | JobState::Claimed);
@@ -178,7 +184,7 @@ impl Row {
         Some((self.spec.tenant.clone(), self.spec.key.clone()?))
     }
 
-    /// It is scheduled, and becomes due when others have ended, not by time alone.
+    /// Returns `true` if the job is scheduled and cannot become due until other jobs finish.
     pub(super) fn waits_for_others(&self) -> bool {
         self.state == JobState::Scheduled && (self.is_behind || self.is_after)
     }

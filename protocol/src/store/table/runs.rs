@@ -16,7 +16,7 @@ use crate::store::rules::Charges;
 use crate::store::runs::{Continue, Continued, ReadFlow, Rewind, Rewound, StoredFlow};
 
 impl Row {
-    /// Makes an unfinished job due, without the traces of its attempts.
+    /// Makes an unfinished job due, and resets its attempts.
     fn restart(&mut self, now: StoreTime) {
         (self.state, self.due, self.owner) = (JobState::Scheduled, now.after(0), None);
         (self.attempts, self.charges) = (0, Charges::default());
@@ -35,7 +35,8 @@ impl JobTable {
         family.into_iter().filter(|(seq, id)| self.is_busy(*seq, id)).map(|(_, id)| id).min()
     }
 
-    /// Restores the signals that discarded steps had received, and parts with their children.
+    /// Restores the signals that discarded steps had received. Cancels their attached children and
+    /// forgets the detached ones.
     fn discard(&mut self, now: StoreTime, seq: u64, steps: Vec<StoredStep>) {
         let mut attached = Vec::new();
         for step in steps {

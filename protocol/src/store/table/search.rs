@@ -91,8 +91,8 @@ impl Row {
     }
 }
 
-/// Every source is in the order of acceptance. The table has no such index, so each scan passes over
-/// all rows to find its entries, and only the work on those entries is bounded.
+/// The table returns every source in order of acceptance. It has no index for that, so each scan
+/// visits all rows to find its entries, and only the work on those entries is bounded.
 impl Apply<Scan> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &Scan) -> StoreResult<Scanned> {
         let source = m.from.source;
@@ -128,7 +128,7 @@ impl Apply<Scan> for JobTable {
 
 impl Apply<ListJobs> for JobTable {
     fn apply(&mut self, now: StoreTime, m: &ListJobs) -> StoreResult<JobPage> {
-        // A scan costs a pass over the table however few entries it reads.
+        // Do not limit the rows, because every scan visits the whole table anyway.
         self.apply(now, &Scan { rows: u64::MAX, ..Scan::from(m) }).map(JobPage::from)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Removes an item, and its key with the last one.
+/// Removes `item` from the set of `key`, and removes the set if it becomes empty.
 pub(super) fn remove_from<K: Ord, T: Ord>(sets: &mut BTreeMap<K, BTreeSet<T>>, key: &K, item: &T) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(item);

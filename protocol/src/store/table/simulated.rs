@@ -1,4 +1,4 @@
-//! What only the simulator needs of the in-memory table.
+//! Methods of the in-memory table that only the simulator uses.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ impl GateRows for Unclaimed<'_> {
 }
 
 impl JobTable {
-    /// Returns the jobs whose rows have been written since the last call, which starts the recording.
+    /// Returns the jobs whose rows have been written since the last call. The first call starts the
+    /// recording.
     pub(crate) fn take_written(&mut self) -> Vec<JobId> {
         self.written.replace(Vec::new()).unwrap_or_default()
     }
@@ -50,8 +51,9 @@ impl JobTable {
         std::mem::swap(&mut self.gates.rules, rules);
     }
 
-    /// Lists the due jobs that any node may start, each with the scopes whose limits have no room for
-    /// it. The claims of nodes that are up count as released, and so do their starts until `has_begun`.
+    /// Lists the due jobs that any node may start, each with the scopes whose limits have no room
+    /// for it. This includes jobs claimed by a node that is up, and started jobs for which
+    /// `has_begun` is false.
     pub(crate) fn due_jobs<'a>(
         &'a self,
         now: StoreTime,

@@ -50,7 +50,7 @@ impl StoredStep {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct StepList {
-    /// Numbered in the order in which they were stored.
+    /// The steps, numbered in the order in which they were stored.
     steps: BTreeMap<u64, StoredStep>,
     numbers: BTreeMap<Arc<str>, u64>,
     open_waits: BTreeSet<(FencingToken, u64)>,

@@ -10,7 +10,8 @@ use crate::store::error::StoreResult;
 use crate::store::queues::{HandlerQueue, unless_default};
 use crate::store::stuck::{FindStuck, Stop, Suspect};
 
-/// The table has no index of failed jobs, so it tries this many of the newest jobs for each.
+/// The table has no index of failed jobs, so it checks this many of the newest jobs per requested
+/// failed job.
 const TRIES_PER_FAILED: usize = 32;
 
 fn suspect(row: &Row, text: &str, is_behind: bool) -> Suspect {

@@ -1,4 +1,4 @@
-//! Reads and commits turns in the in-memory table.
+//! Reads and commits serial chunks in the in-memory table.
 
 use std::sync::Arc;
 

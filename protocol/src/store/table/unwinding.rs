@@ -32,14 +32,15 @@ impl JobTable {
             })
     }
 
-    /// Makes the hold of a flow that does not unwind last until the unwindings below it are over.
+    /// Extends the hold of a flow that does not unwind itself, until its descendants have finished
+    /// unwinding.
     pub(super) fn await_unwindings(&mut self, seq: u64, flow: JobId) {
         if !self.unwindings.has_hold(&flow) {
             return;
         }
         let children = self.rows[&seq].mail.iter().filter_map(Letter::attached).collect();
         for (member, id) in self.family(children) {
-            // One that has failed in the same request may not have unwound yet.
+            // A descendant that failed in the same request may not have unwound yet.
             let state = self.rows.get(&member).map(|row| row.state);
             let has_failed = matches!(state, Some(JobState::Dead | JobState::Cancelled));
             if self.unwindings.has_waits(&id) || has_failed && self.is_busy(member, &id) {
@@ -103,8 +104,8 @@ impl JobTable {
         self.unwindings.await_compensation(flow, job);
     }
 
-    /// Gives the next compensation of a finished job its turn. If the job has nothing left to wait for,
-    /// releases its hold and does the same for the flows that wait for it.
+    /// Unblocks the next compensation of a finished job. If the job has nothing left to wait for,
+    /// releases its hold and advances the flows that wait for it.
     pub(super) fn advance(&mut self, now: StoreTime, job: JobId) {
         if self.unwindings.is_in_line(&job)
             && let Some(&seq) = self.seqs.get(&job)

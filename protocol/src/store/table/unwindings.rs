@@ -13,9 +13,9 @@ const DESCENDANT: u32 = 0;
 pub(super) struct Unwindings {
     holds: BTreeMap<JobId, SerialKey>,
     holders: BTreeMap<SerialKey, BTreeSet<JobId>>,
-    /// The positions and jobs that each flow waits for.
+    /// The jobs that each flow waits for, with their positions.
     waits: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
-    /// The positions and flows that wait for each job.
+    /// The reverse of `waits`: the flows that wait for each job, with the job's position.
     awaited: BTreeMap<JobId, BTreeSet<(u32, JobId)>>,
     undoers: BTreeMap<u64, Option<SerialKey>>,
     undoers_by_key: BTreeMap<SerialKey, BTreeSet<u64>>,
@@ -24,7 +24,7 @@ pub(super) struct Unwindings {
 }
 
 impl Unwindings {
-    /// Returns `true` if the end of the job changes any record.
+    /// Returns `true` if finishing the job affects a hold, an undo wait or an undoer.
     pub(super) fn involves(&self, seq: u64, job: &JobId) -> bool {
         self.has_hold(job) || self.awaited.contains_key(job) || self.is_undoer(seq)
     }
@@ -72,13 +72,13 @@ impl Unwindings {
         self.waits.contains_key(flow)
     }
 
-    /// Returns the compensation of `flow` whose turn it is.
+    /// Returns the next compensation of `flow`, unless the flow still waits for a descendant.
     pub(super) fn turn(&self, flow: &JobId) -> Option<JobId> {
         let (nth, job) = *self.waits.get(flow)?.first()?;
         (nth != DESCENDANT).then_some(job)
     }
 
-    /// Returns `true` if `job` is a compensation that only its turn unblocks.
+    /// Returns `true` if `job` is a compensation that stays blocked until it is next.
     pub(super) fn is_in_line(&self, job: &JobId) -> bool {
         self.awaited.get(job).and_then(BTreeSet::last).is_some_and(|(nth, _)| *nth != DESCENDANT)
     }

@@ -1,4 +1,4 @@
-//! Finds what jobs wait for in the in-memory table.
+//! Reads the reasons why jobs are waiting, from the in-memory table.
 
 use super::{Apply, JobTable};
 use crate::handlers::HandlerSet;

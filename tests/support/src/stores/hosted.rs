@@ -1,4 +1,4 @@
-//! Short ways to build the messages, timers and turns of actors.
+//! Helpers that build the messages, timers and turns of actors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,22 +25,22 @@ pub fn timer(n: u64, key: &str, ms: u64) -> JobSpec {
     JobSpec { origin, due, terms: Terms::default(), ..message(n, key) }
 }
 
-/// The message of a timer that fires.
+/// Returns the message of a fired timer.
 pub fn fired(n: u64, key: &str) -> JobSpec {
     JobSpec { origin: fired_origin(), ..message(n, key) }
 }
 
-/// The result `n`, which took `n` milliseconds.
+/// Returns the result `n`, with a duration of `n` milliseconds.
 pub fn answer(n: u64) -> Answer {
     Answer { result: n.to_string().into(), ran: Duration::from_millis(n) }
 }
 
-/// A state, which has no record if its version is 0.
+/// Returns a keyed state with this version. Version 0 has no record.
 pub fn version(version: i64) -> State {
     State { version, record: (version != 0).then(|| format!("v{version}").into()) }
 }
 
-/// A turn that claims nothing.
+/// Returns a turn that claims nothing.
 pub fn reading(key: &str) -> OpenTurn {
     OpenTurn {
         key: actor(key),
@@ -57,7 +57,7 @@ pub fn claiming(key: &str) -> OpenTurn {
     OpenTurn { may_claim: true, ..reading(key) }
 }
 
-/// A turn that stores the call `n` to an actor without a state.
+/// Returns a turn that stores call `n` for an actor without a state.
 pub fn calling(n: u64, key: &str) -> CloseTurn {
     CloseTurn { calls: vec![(message(n, key).into(), answer(n))], ..CloseTurn::new(actor(key), 0) }
 }

@@ -208,7 +208,7 @@ pub async fn assert_stored(store: &StoreHandle, text: &str) {
         let stored = stored.unwrap_or_else(|| panic!("not stored: {text:.200}")).spec;
         let mut expected: JobSpec =
             request.into_job(&stored.origin, stored.enqueued_ms, &Default::default());
-        // A store keeps them apart from the job.
+        // Stores keep prerequisites separately from the job.
         expected.terms.after = None;
         assert!(*stored == expected, "{text:.200}\n{:.900}", format!("{stored:?}"));
     }

@@ -25,7 +25,8 @@ use proptest::test_runner::TestRunner;
 use super::model_turns::{Plan, host, some_mail, some_plans};
 use crate::stores::*;
 
-/// A message, or a turn of the clock. Nodes, jobs and tokens are few, so that they meet.
+/// A request or a clock change. Nodes, jobs and tokens come from small sets, so that steps often
+/// interact.
 #[derive(Clone, Debug)]
 enum Step {
     Wait(u64),
@@ -42,7 +43,7 @@ enum Step {
     Rewind(runs::Rewind),
     /// Appends this many entries to the job's output. With 0, it repeats the last chunk.
     Append(Claim, u64),
-    /// Each running job with a serial key commits a turn with up to this many followers.
+    /// Each running job with a serial key commits a serial chunk with up to this many followers.
     Turns(usize),
     /// The node opens and closes the turns of some actors.
     Host(Owner, Vec<Plan>),
@@ -94,7 +95,7 @@ fn some_jobs() -> impl Strategy<Value = Vec<JobId>> {
     proptest::collection::vec((0..=JOBS).prop_map(id), 0..4)
 }
 
-/// Mostly none.
+/// Generates a list of prerequisites, which is usually empty.
 fn some_prerequisites() -> impl Strategy<Value = Vec<Prerequisite>> {
     let one = (0..=JOBS, any::<bool>())
         .prop_map(|(n, must_succeed)| Prerequisite { job: id(n), must_succeed });
@@ -112,9 +113,9 @@ fn some_job() -> impl Strategy<Value = NewJob> {
                 ms if n % 2 == 0 => at(ms),
                 ms => Due::After { ms },
             };
-            // A job of each tenant, now and then two of one.
+            // Spread the jobs over the tenants, with twice as many for `x`.
             let tenant = Tenant::new(["x", "y", "z", "x"][(n % 4) as usize]).unwrap();
-            // One key of two tenants.
+            // Two tenants use the same unique key.
             let unique = (n % 4 > 1).then(|| "k".into());
             let expires = match n % 7 {
                 0 => Some(Due::After { ms: n + 6 }),
@@ -163,7 +164,7 @@ fn some_job() -> impl Strategy<Value = NewJob> {
     )
 }
 
-/// A job of one of two debounce keys.
+/// Generates a job with one of two debounce keys.
 fn some_debounced_job() -> impl Strategy<Value = NewJob> {
     (0..JOBS, select(vec!["k", "k", "l"]), 1_u64..4, select(vec![None, Some(4), Some(15)]))
         .prop_map(|(n, key, quiet_ms, max_ms)| {
@@ -172,7 +173,7 @@ fn some_debounced_job() -> impl Strategy<Value = NewJob> {
         })
 }
 
-/// Steps that make debounced jobs arrive, become due and run, among all other steps.
+/// Generates steps that insert and run debounced jobs, mixed with general steps.
 fn debounce_step() -> impl Strategy<Value = Step> {
     let all = || (0..JOBS).map(|n| claim(n, 1)).collect::<Vec<_>>();
     prop_oneof![
@@ -192,7 +193,8 @@ fn debounce_step() -> impl Strategy<Value = Step> {
         ]
 }
 
-/// Steps in which the first two jobs and their descendants wait, start children and are undone.
+/// Generates steps in which the first two jobs and their descendants wait, start children and
+/// unwind.
 fn flow_step() -> impl Strategy<Value = Step> {
     let (a, few) = (|| owner("a", 1), || prop_oneof![3 => 0_u64..2, 1 => 0..JOBS]);
     let sources = subsequence(vec!["signal a", "signal b", "children x", "children y"], 1..4);
@@ -221,7 +223,8 @@ fn flow_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Steps in which flows have keys, begin new runs and are repaired, among the other steps of flows.
+/// Generates steps in which flows have serial keys, begin new runs and are repaired, mixed with
+/// other flow steps.
 fn family_step() -> impl Strategy<Value = Step> {
     let (few, run) = (|| prop_oneof![0_u64..2, 0_u64..7], || select(vec![1, 1, 1, 2, 2, 3]));
     let names = || select(vec!["x", "y", "z", "w0", "w1"]);
@@ -275,7 +278,7 @@ fn some_set() -> impl Strategy<Value = HandlerSet> {
     })
 }
 
-/// Mostly nobody.
+/// Generates the exclusions of a claim, which are usually empty.
 fn some_at_limit() -> impl Strategy<Value = AtLimit> {
     let tenants = ["x", "y", "z"].map(|name| Tenant::new(name).unwrap());
     let handlers = ["archive", "digest", "rare"].map(handler);
@@ -297,7 +300,7 @@ fn some_at_limit() -> impl Strategy<Value = AtLimit> {
     prop_oneof![2 => Just(AtLimit::default()), 1 => some]
 }
 
-/// A claim with any exclusions, tenants' weights and treatment of other nodes' keyed jobs.
+/// Generates a claim with arbitrary exclusions, tenant weights and reserve.
 fn some_claim_due(owner: impl Strategy<Value = Owner>) -> impl Strategy<Value = Step> {
     let reserve = (select(vec![0, 3, 50]), 0_usize..4)
         .prop_map(|(ms, need)| Reserve { age: Duration::from_millis(ms), need });
@@ -314,7 +317,8 @@ fn some_claim_due(owner: impl Strategy<Value = Owner>) -> impl Strategy<Value = 
         .prop_map(|(owner, max, start, except)| Step::Claim(ClaimDue { owner, max, start, except }))
 }
 
-/// Steps that keep a backlog for claims to choose from, and that make suspects, among all other steps.
+/// Generates steps that keep a backlog for claims and create crash suspects, mixed with general
+/// steps.
 fn backlog_step() -> impl Strategy<Value = Step> {
     let plain = some_job().prop_map(|job| {
         let terms = Terms { limit: job.spec.terms.limit.clone(), ..Terms::default() };
@@ -335,7 +339,7 @@ fn backlog_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Steps that pass a serial key from job to job, among all other steps.
+/// Generates steps that pass a serial key from job to job, mixed with general steps.
 fn chain_step() -> impl Strategy<Value = Step> {
     let link = (some_job(), 0..8).prop_map(|(job, oddity)| {
         let terms = Terms { serial: Some("s".into()), ..job.spec.terms.clone() };
@@ -361,7 +365,7 @@ fn chain_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Steps in which actors get messages and timers and take turns, among all other steps.
+/// Generates steps in which actors get messages and timers and run turns, mixed with general steps.
 fn actor_step() -> impl Strategy<Value = Step> {
     let live = || select(vec![owner("a", 1), owner("a", 1), owner("b", 1)]);
     let long_ms = [limits::TIMER_RECHECK, limits::MESSAGE_KEPT].map(|it| it.as_millis() as u64);
@@ -494,20 +498,21 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The claims that an answer gives, and to whom.
+/// The claims that a response grants, each with its owner.
 type Given = Vec<(Claim, Owner)>;
 
-/// The newest claim of each job, and whose it is or was.
+/// The newest claim of each job, with its current or last owner.
 type Newest = BTreeMap<JobId, (Claim, Owner)>;
 
 /// How the claims of a step are chosen.
 #[derive(Clone, Copy, Debug)]
 enum Aim {
-    /// At random.
+    /// Uses random claims.
     Wild,
-    /// As they were given, with who got them. By chance alone hardly any job would come to its end.
+    /// Uses the claims and owners that the store has granted. With only random claims, hardly any
+    /// job would finish.
     True,
-    /// The same with an older token.
+    /// Uses the granted claims, but with an outdated token.
     Stale,
 }
 
@@ -584,7 +589,7 @@ fn given(claims: impl IntoIterator<Item = Claim>, owner: &Owner) -> Given {
     claims.into_iter().map(|claim| (claim, owner.clone())).collect()
 }
 
-/// Asks both stores, holds their answers against each other, and returns the claims that were given.
+/// Applies `step` to both stores, compares their responses, and returns the granted claims.
 async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) -> Given {
     macro_rules! both {
         ($message:expr) => {{
@@ -736,7 +741,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
         Step::SetPaused(m) => gives_nothing!(m),
         Step::SetLimit(m) => gives_nothing!(m),
         Step::List(m) => {
-            // A place in the list is the store's own: it is there or not.
+            // Cursors are specific to each store, so only their presence is compared.
             let page = async |t: &Subject| {
                 let page = ask(&t.store, m.clone()).await.unwrap();
                 (page.jobs, page.next.is_some())
@@ -752,7 +757,7 @@ async fn take(model: &Subject, subject: &Subject, step: Step, parking: Parking) 
     }
 }
 
-/// Searches in small steps. The order of waiting jobs is the store's own.
+/// Searches with small scans. The order of waiting jobs is specific to each store.
 async fn found(t: &Subject, statuses: &[JobStatus]) -> Vec<FoundJob> {
     let mut query = JobQuery::default();
     query.statuses = statuses.to_vec();
@@ -804,7 +809,8 @@ async fn overview(t: &Subject, detailed: &BTreeSet<JobId>) -> Overview {
 
 type Waits = Vec<(JobId, Vec<Wait>)>;
 
-/// What jobs wait for, why they cannot be replayed, and which ones the even jobs have cancelled.
+/// Returns the reasons why jobs wait, the reasons why they cannot be retried, and the cancelled
+/// dependants of the even-numbered jobs.
 async fn explanations(t: &Subject) -> (Waits, Vec<(JobId, Refusal)>, Vec<JobId>) {
     let jobs: Vec<JobId> = (0..JOBS).map(id).collect();
     let even = CancelledDependants { jobs: jobs.iter().copied().step_by(2).collect(), max: 99 };
@@ -832,20 +838,20 @@ fn assert_no_cycle(waits: &Waits) {
     assert!(blocked.is_empty(), "these jobs wait for each other: {blocked:?}");
 }
 
-/// One crash is forgiven, the second is not: both are met often.
+/// Small budgets, so that runs often have both a job that survives a crash and a job that does not.
 const CRASH_RULE: CrashRule = CrashRule { crash_budget: 2, lapse_budget: 2 };
 
 /// Which due jobs a store hides from claims while their limit key has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parking {
-    /// The same ones as the memory store.
+    /// The store parks the same jobs as the memory store.
     AsTheModel,
-    /// Others. A parked job is listed as scheduled or failed instead of queued, so the states of waiting
-    /// jobs, and the order within one claim, are not compared.
+    /// The store may park different jobs. A parked job is listed as scheduled or failed instead of
+    /// queued, so the states of waiting jobs, and the order within one claim, are not compared.
     Own,
 }
 
-/// What callers see of a store, whichever jobs it has parked.
+/// Reads the parts of a store's state that do not depend on which jobs it has parked.
 async fn outcomes(t: &Subject) -> (Vec<JobRow>, Vec<LeaseRow>, Vec<LimitStatus>) {
     let mut rows = ask(&t.store, Lookup { jobs: (0..JOBS).map(id).collect() }).await.unwrap();
     for row in &mut rows {
@@ -866,7 +872,7 @@ async fn claim_alike(
 ) -> Option<Vec<(Claim, Owner)>> {
     let limits = ask(&model.store, ListLimits::EXACT).await.unwrap();
     let of_keys = || limits.iter().filter(|it| it.target.scope == LimitScope::Key);
-    // Whether a place is scarce depends on parked jobs, and decides which jobs start first.
+    // Whether a permit is scarce depends on parked jobs, and decides which jobs start first.
     let m = ClaimDue { start: if m.start == 0 { 0 } else { m.max }, ..m };
     let claim = async |t: &Subject| {
         if of_keys().any(|it| it.limit.rate.is_some()) {
@@ -973,7 +979,7 @@ async fn converse(subject: Subject, steps: Vec<(Step, Aim)>, parking: Parking) {
     }
 }
 
-/// Each claimed or running job is in the list of one live owner, and of no other.
+/// Asserts that each claimed or running job has exactly one live owner.
 async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
     let mut listed = Vec::new();
     for lease in leases {
@@ -986,7 +992,7 @@ async fn one_owner_a_claim(t: &Subject, rows: &[JobRow], leases: &[LeaseRow]) {
     assert_eq!(listed, held.map(|row| (row.id, row.state)).collect::<Vec<_>>());
 }
 
-/// Checks that the stores which `open` returns answer random conversations as the memory store does.
+/// Checks that the stores from `open` respond to random request sequences as the memory store does.
 pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
     check_steps(&open, Parking::AsTheModel, |step| step);
     let flows = proptest::collection::vec((flow_step(), some_aim()), 40..90);
@@ -994,7 +1000,7 @@ pub fn check(open: impl AsyncFn(CrashRule) -> Subject) {
     check_families(open);
 }
 
-/// The part of [`check`] in which families of flows are continued, rewound and undone.
+/// Runs the part of [`check`] in which families of flows are continued, rewound and undone.
 pub fn check_families(open: impl AsyncFn(CrashRule) -> Subject) {
     let aim = prop_oneof![3 => Just(Aim::True), 1 => some_aim()];
     let families = proptest::collection::vec((family_step(), aim), 1..160);

@@ -22,7 +22,8 @@ pub(super) struct Plan {
     may_claim: bool,
     followers: usize,
     closes: bool,
-    /// Whether the turn calls or fires although the store has said that something else is next.
+    /// Whether the turn stores a call or fires a timer even though the store reported that
+    /// something else is next.
     is_rash: bool,
     is_stale: bool,
     state: Option<i64>,
@@ -31,7 +32,7 @@ pub(super) struct Plan {
     signals: Option<u64>,
 }
 
-/// A message or a timer with an id below `ids`.
+/// Generates a message or a timer with an id below `ids`.
 pub(super) fn some_mail(ids: u64) -> impl Strategy<Value = JobSpec> {
     (0..ids, select(vec!["s", "s", "t"]), 0..16, 1_u64..9).prop_map(|(n, key, kind, ms)| {
         let mut job = if kind < 6 { timer(n, key, ms - 1) } else { message(n, key) };

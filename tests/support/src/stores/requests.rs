@@ -1,4 +1,4 @@
-//! Short ways to build jobs and to send requests to a store.
+//! Helpers that build jobs and send requests to a store.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use meshwork_protocol::store::*;
 
 use super::subject::START_MS;
 
-/// Asks, and waits for the answer.
+/// Sends a request and waits for the reply.
 pub async fn ask<R: StoreRequest>(store: &StoreHandle, request: R) -> StoreResult<R::Response> {
     store.call(request).await
 }
@@ -39,7 +39,7 @@ pub fn set(names: &[&str]) -> HandlerSet {
     HandlerSet::new(names.iter().map(|name| handler(name))).unwrap()
 }
 
-/// The handler of every [`spec`].
+/// Returns a set with the handler that every [`spec`] uses.
 pub fn handlers() -> HandlerSet {
     set(&["digest"])
 }
@@ -68,17 +68,17 @@ pub fn debounced(n: u64, key: &str, quiet_ms: u64, max_ms: Option<u64>) -> JobSp
     JobSpec { due, terms, ..spec(n) }
 }
 
-/// Due this long after the start of the test, by the time of day.
+/// Returns the wall-clock due time `ms` milliseconds after the start of the test.
 pub fn at(ms: u64) -> Due {
     Due::At { unix_ms: START_MS + ms }
 }
 
-/// A job of `affinity`, to be inserted unclaimed.
+/// Returns a job to insert unclaimed, with affinity to the given node.
 pub fn unclaimed(spec: JobSpec, affinity: &str) -> NewJob {
     NewJob { spec: spec.into(), affinity: node(affinity), claim: false, start: false }
 }
 
-/// A job to be inserted claimed, with the affinity of `owner`.
+/// Returns a job to insert claimed, with affinity to `owner`.
 pub fn claimed(n: u64, owner: &Owner) -> NewJob {
     NewJob { spec: spec(n).into(), affinity: owner.node.clone(), claim: true, start: false }
 }
@@ -91,12 +91,12 @@ pub fn succeeded(n: u64, token: u64) -> Ended {
     Ended { claim: claim(n, token), disposition: Disposition::Succeeded(format!("{n}").into()) }
 }
 
-/// A job, the token of its claim, and the attempt that comes next.
+/// Returns the id, token and next attempt number of each job.
 pub fn brief(jobs: &[ClaimedJob]) -> Vec<(JobId, u64, u32)> {
     jobs.iter().map(|job| (job.spec.id, job.token.0, job.attempt)).collect()
 }
 
-/// Registers each node, and names their owners.
+/// Registers each node, and returns the owners of the leases.
 pub async fn register<const N: usize>(store: &StoreHandle, names: [&str; N]) -> [Owner; N] {
     let mut owners = names.map(|name| owner(name, 1));
     for owner in &mut owners {
@@ -121,8 +121,8 @@ pub async fn register_for(store: &StoreHandle, name: &str, handlers: HandlerSet)
     Owner { node: node(name), generation: ask(store, register).await.unwrap().generation }
 }
 
-/// Renews a lease, and waits until the store has also done what it does with every renewal: the next request about
-/// leases comes after that.
+/// Renews a lease, and waits for the maintenance that follows each renewal. It does so by sending
+/// another lease request, which is ordered after the maintenance.
 pub async fn renew(store: &StoreHandle, owner: &Owner) -> StoreResult<Vec<Claim>> {
     let renewed = ask(store, Renew { owner: owner.clone() }).await;
     ask(store, Leases).await?;
@@ -151,7 +151,7 @@ pub async fn state(store: &StoreHandle, n: u64) -> JobState {
     ask(store, Lookup { jobs: vec![id(n)] }).await.unwrap()[0].state
 }
 
-/// A signal to the job `job`, whose id and payload are `n`.
+/// Returns a signal to `job`, with `n` as its id and payload.
 pub fn signal(job: u64, name: &str, n: u64) -> mailbox::PostSignal {
     let (to, text) = (mailbox::Receiver::Job { job: id(job) }, Arc::<str>::from(n.to_string()));
     let signal = name.parse().unwrap();
@@ -163,7 +163,7 @@ pub fn wait(sources: &[&str], timeout_ms: Option<u64>, room: usize) -> StepValue
     StepValue::Wait { sources, timeout_ms, room }
 }
 
-/// A chunk of output. Those that end at an even offset belong to the outline.
+/// Returns a chunk of output, which belongs to the outline if `next` is even.
 pub fn output_chunk(next: u64, bytes: u64) -> output::Chunk {
     let body = format!(r#"["meshwork.größe'", "\u0000", {next}]"#).into();
     output::Chunk { next, bytes, is_outline: next.is_multiple_of(2), body }

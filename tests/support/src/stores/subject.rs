@@ -18,15 +18,15 @@ use meshwork_protocol::store::CrashRule;
 
 use crate::postgres::Server;
 
-/// When every test begins, in milliseconds since the Unix epoch.
+/// The time at which every test starts, in milliseconds since the Unix epoch.
 pub const START_MS: u64 = 1_700_000_000_000;
 
-/// Clocks that stand still until they are turned.
+/// A pair of clocks that move only when the test moves them.
 #[derive(Clone, Debug)]
 pub struct TestClock {
     unix_ms: Arc<AtomicU64>,
     uptime_ms: Arc<AtomicU64>,
-    /// From which a server reads it.
+    /// The file from which a PostgreSQL server reads the time.
     file: Arc<OnceLock<PathBuf>>,
 }
 
@@ -44,7 +44,7 @@ impl TestClock {
         Self { unix_ms: at(START_MS), uptime_ms: at(UPTIME_MS), file: Arc::default() }
     }
 
-    /// Has it stand in a file from now on.
+    /// Mirrors the time to the file at `path` from now on.
     fn write_to(&self, path: PathBuf) {
         self.file.set(path).unwrap();
         self.write();
@@ -54,21 +54,21 @@ impl TestClock {
         if let Some(path) = self.file.get() {
             let unix_ms = self.unix_ms.load(Ordering::Relaxed);
             let steady_ms = START_MS + self.uptime_ms.load(Ordering::Relaxed) - UPTIME_MS;
-            // The server may read the file at any moment.
+            // Replace the file atomically, because the server may read it at any moment.
             let new = path.with_extension("new");
             fs::write(&new, format!("{unix_ms} {steady_ms}")).unwrap();
             fs::rename(new, path).unwrap();
         }
     }
 
-    /// Lets time pass.
+    /// Advances both clocks.
     pub fn advance(&self, by: Duration) {
         self.uptime_ms.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
         self.unix_ms.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
         self.write();
     }
 
-    /// Sets the time of day by this many milliseconds.
+    /// Shifts only the wall clock by this many milliseconds.
     pub fn set_time_of_day(&self, by_ms: i64) {
         let set = |unix_ms: u64| Some(unix_ms.saturating_add_signed(by_ms));
         self.unix_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set).unwrap();
@@ -118,7 +118,8 @@ impl Subject {
         Self { store, clock, folder: Some(folder), arbiter: Some(arbiter) }
     }
 
-    /// A store in a file that is shared with an application, so that all of its names are prefixed.
+    /// Opens a store in a file that is shared with an application, so that all of its names are
+    /// prefixed.
     pub fn sqlite_shared() -> Self {
         let clock = TestClock::new();
         let folder = tempfile::tempdir().unwrap();
@@ -153,13 +154,13 @@ impl Subject {
         Self { store, clock, folder: None, arbiter: None }
     }
 
-    /// The database of a store in PostgreSQL.
+    /// Returns the database name of a PostgreSQL store.
     pub fn database(&self) -> String {
         let path = self.clock.file.get().expect("a store in PostgreSQL");
         path.file_name().unwrap().to_str().unwrap().to_owned()
     }
 
-    /// The file of a store that has one.
+    /// Returns the file path of a SQLite store.
     pub fn path(&self) -> PathBuf {
         self.folder.as_ref().expect("a store with a file").path().join("jobs.db")
     }
@@ -174,7 +175,7 @@ impl Drop for Subject {
     }
 }
 
-/// The server of this test program.
+/// The PostgreSQL server that this test binary uses.
 pub static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(false));
 
 /// Drops a database of [`SERVER`]. A full run would otherwise leave gigabytes to write and delete.
@@ -190,7 +191,8 @@ impl Drop for DatabaseGuard {
 
 const TEMPLATE: &str = "with_test_clock";
 
-/// The server, with a database to copy whose clock each test turns, by a file of the copy's name.
+/// Returns the server, after creating the template database. Each copy of the template reads its
+/// clock from a file with the copy's name.
 async fn postgres_template() -> &'static Server {
     static MADE: tokio::sync::OnceCell<()> = tokio::sync::OnceCell::const_new();
     let server = &*SERVER;
@@ -208,7 +210,8 @@ async fn postgres_template() -> &'static Server {
             server.folder().display()
         );
         server.ask(TEMPLATE, &clock);
-        // Nobody may be in it while it is copied; connections that are closed take a moment to end.
+        // A database cannot be copied while it has connections, and closed ones take a moment to
+        // disappear.
         server.ask("postgres", &format!("ALTER DATABASE {TEMPLATE} ALLOW_CONNECTIONS false"));
         let there = format!(
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = '{TEMPLATE}'"

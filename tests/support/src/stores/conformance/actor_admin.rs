@@ -1,4 +1,4 @@
-//! How operators list, inspect and repair actors and singletons.
+//! Tests listing, inspecting and repairing actors and singletons.
 
 use meshwork_actors::store::census::take_census;
 use meshwork_protocol::durable::roster::*;
@@ -47,7 +47,8 @@ async fn census(t: &Subject) -> Findings {
     take_census(&t.store, Budget::default(), &[], &[]).await.unwrap()
 }
 
-/// Gives `a/k` a shelved field, the live timers 1 and 2, the cancelled timer 3 and the void timer 4.
+/// Gives the actor `a/k` a shelved field and four timers: 1 and 2 are live, 3 is cancelled, and 4
+/// is obsolete.
 async fn furnish(t: &Subject) -> ActorVersion {
     let by_date = JobSpec { due: at(500), ..timer(2, "a/k", 0) };
     put(t, [timer(1, "a/k", 900), by_date, timer(3, "a/k", 9), timer(4, "a/k", 9)]).await;

@@ -1,4 +1,4 @@
-//! What the commit of an actor's turn checks and stores, and how long its messages are kept.
+//! Tests the checks and writes of an actor's commit, and the retention of its messages.
 
 use std::sync::Arc;
 use std::time::Duration;

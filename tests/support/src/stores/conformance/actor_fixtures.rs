@@ -33,13 +33,13 @@ pub(super) fn leading(n: u64, token: u64, key: &str) -> CloseTurn {
     CloseTurn { leader: Some((claim(n, token), answer(n))), ..CloseTurn::new(actor(key), 0) }
 }
 
-/// A turn that replaces the timer `n` by the message `n + 100`.
+/// Returns a turn that fires timer `n`, replacing it with message `n + 100`.
 pub(super) fn firing(n: u64, key: &str) -> CloseTurn {
     let fires = Some((id(n), unclaimed(fired(n + 100, key), "a")));
     CloseTurn { fires, ..CloseTurn::new(actor(key), 0) }
 }
 
-/// Opens a turn that may claim, and describes what is next.
+/// Opens a turn that may claim, and describes the actor's next message or timer.
 pub(super) async fn next(t: &Subject, owner: &Owner, key: &str) -> String {
     let number = |job: &JobSpec| job.id.unix_ms() - START_MS;
     match open(&t.store, owner, claiming(key)).await.next {
@@ -58,7 +58,7 @@ pub(super) fn followers(opened: &Opened) -> Vec<JobId> {
     opened.followers.iter().map(|job| job.id).collect()
 }
 
-/// Returns those of the jobs below 200 that the store has.
+/// Returns the numbers, below 200, of the jobs in the store.
 pub(super) async fn stored(t: &Subject) -> Vec<u64> {
     let rows = ask(&t.store, Lookup { jobs: (0..200).map(id).collect() }).await.unwrap();
     rows.iter().map(|row| row.id.unix_ms() - START_MS).collect()
@@ -82,7 +82,8 @@ pub(super) async fn fail(t: &Subject, n: u64) {
     assert_eq!(finish(&t.store, vec![Ended { claim: claim(n, 1), disposition }]).await, [true]);
 }
 
-/// Leaves an empty key with the hold of the dead flow 90, whose compensation is 91.
+/// Puts a hold on an otherwise empty key. The hold belongs to the dead flow 90, whose compensation
+/// is job 91.
 pub(super) async fn hold(t: &Subject, owner: &Owner, key: &str) {
     put(t, [message(90, key)]).await;
     next(t, owner, key).await;

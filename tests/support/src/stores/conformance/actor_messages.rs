@@ -1,4 +1,4 @@
-//! What a host learns about an actor's stored messages, and which of them it claims.
+//! Tests how a host reads and claims an actor's stored messages.
 
 use meshwork_protocol::id::Tenant;
 use meshwork_protocol::job::{Due, JobSpec, JobState};
@@ -153,7 +153,8 @@ pub(super) async fn a_crash_is_charged_to_suspect_messages_before_a_suspect_job(
     let jobs = jobs.into_iter().chain((5..=8).map(spec)).chain([message(9, "o")]);
     put(&t, jobs.map(|job| JobSpec { max_attempts: 9, ..job })).await;
     let mut expected = [0; 10];
-    // The jobs that a node with two slots starts, those that have begun, and those that are charged.
+    // Each case lists the jobs that a two-slot node marks as started, those that count as having
+    // run, and those charged with the crash.
     for (started, begun, charged) in [
         (vec![1, 5, 6, 7, 2], vec![1, 2, 5, 6], vec![]),
         (vec![1, 2, 5], vec![1, 2, 5], vec![1, 2]),

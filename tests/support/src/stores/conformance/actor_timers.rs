@@ -47,7 +47,7 @@ pub(super) async fn timers_and_messages_are_ordered_by_due_time_and_then_inserti
     }
     assert_eq!(stored(&t).await, [3, 4, 5, 7, 101, 102, 106]);
 
-    // Calls count from their arrival.
+    // Calls are ordered by their arrival time.
     put(&t, [timer(10, "l", 0)]).await;
     t.clock.advance(5 * MS);
     put(&t, [11, 12, 13].map(|n| message(n, "l"))).await;
@@ -193,7 +193,7 @@ pub(super) async fn operators_cancel_retry_run_and_delete_timers(t: Subject) {
     commit(&t, &a, CloseTurn { unread: Some(0), ..CloseTurn::new(actor("k"), 0) }).await;
     assert!(retry(&t, 1).await);
     assert_eq!(next(&t, &a, "k").await, "timer 1, 0 ms late");
-    // A job that reuses the id or the row of a deleted timer is no timer.
+    // A job does not become a timer by reusing the id or the row of a deleted timer.
     delete(&t, 2).await;
     put(&t, [spec(2)]).await;
     assert_eq!(timers().await, [id(1)]);

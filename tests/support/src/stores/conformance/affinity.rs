@@ -1,4 +1,4 @@
-//! Claims that leave jobs to the owners of their keys, and routes.
+//! Tests that claims leave keyed jobs to their keys' owners, and that routing changes affinities.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -31,7 +31,7 @@ async fn why(t: &Subject, action: BulkAction, n: u64) -> String {
     t.admin().explain(action, &[id(n)]).await.unwrap().remove(&id(n)).unwrap().reason
 }
 
-/// Claims all due jobs, and asserts that they are these.
+/// Claims all due jobs, and asserts that they are exactly `jobs`.
 async fn claims(t: &Subject, owner: &Owner, jobs: &[u64]) -> Vec<ClaimedJob> {
     let mut claimed = claim_due(&t.store, owner, 99).await;
     claimed.sort_by_key(|job| job.spec.id);
@@ -149,7 +149,8 @@ pub(super) async fn a_bulk_action_ends_only_one_sleep_of_each_job(t: Subject) {
     };
     add(&t, &a, [spec(0)]).await;
     sleep(&claims(&t, &a, &[0]).await[0], "long", 3 * HOUR_MS).await;
-    // These fill the first step, so that the second one passes the end of a shorter sleep.
+    // These jobs fill the first batch, so that the second batch scans the due time of job 0's next,
+    // shorter sleep.
     let others = BULK_STEP_MAX as u64;
     add(&t, &a, (1..=others).map(|n| delayed(n, 2 * HOUR_MS))).await;
     let scheduled = with_status(&[JobStatus::Scheduled]);
@@ -243,7 +244,7 @@ pub(super) async fn a_bulk_action_spares_jobs_accepted_after_the_count(t: Subjec
     let waiting = with_status(&[JobStatus::Due, JobStatus::Scheduled]);
     let (counted, start) = count(&t, &waiting).await;
     assert_eq!(counted, 3);
-    // In SQLite, the next job takes the position of the deleted one.
+    // In SQLite, the next job reuses the seq of the deleted one.
     changes(&t, BulkAction::Delete, &[3], &[3]).await;
     t.clock.advance(Duration::from_millis(1));
     add(
@@ -340,7 +341,7 @@ pub(super) async fn pruning_stops_between_steps_and_counts_every_job(t: Subject)
 pub(super) async fn a_corrected_clock_hides_no_job(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     let (all, mut jobs) = (JobQuery::default(), Vec::new());
-    // A dead and a sleeping job each from a fast, a slow and a correct clock.
+    // Create one dead and one sleeping job under each of a fast, a slow and a correct clock.
     for (n, error_ms) in [(0, YEAR_MS), (2, -YEAR_MS), (4, 0)] {
         t.clock.set_time_of_day(error_ms);
         insert(&t.store, &a, vec![claimed(n, &a)]).await;

@@ -21,7 +21,7 @@ pub(super) async fn what_no_handler_has_begun_ends_when_it_is_cancelled(t: Subje
     let ended = [4, 3, 2, 1].map(id).into();
     assert_eq!(cancel(&t, [4, 3, 2, 1, 9, 2]).await, Cancelled { ended, running: vec![] });
     assert_eq!(recorded(&t, [1, 2, 3, 4]).await, [const { Some(Recorded::Cancelled) }; 4]);
-    // The claim that is left behind is good for nothing.
+    // The cancelled job's claim can no longer be started, transferred or released.
     assert_eq!(start(&t.store, &a, vec![claim(3, 1)]).await, [false]);
     assert_eq!(ask(&t.store, transfer(&a, &b, vec![claim(3, 1)])).await, Ok(vec![]));
     let owner = a.clone();
@@ -122,7 +122,7 @@ pub(super) async fn a_job_expires_by_its_own_clock_and_not_once_it_has_begun(t: 
     let jobs = vec![unclaimed(expiring(1, at_5_ms), "a"), held(2), held(3), held(4)];
     insert(&t.store, &a, jobs).await;
     start(&t.store, &a, vec![claim(2, 1), claim(3, 1)]).await;
-    // One has begun, and is tried again; the other never had.
+    // Job 2 has run and will be retried. Job 3 never ran.
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
     finish(&t.store, vec![Ended { claim: claim(2, 1), disposition }]).await;
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(3, 1)], due_for: None };
@@ -137,7 +137,7 @@ pub(super) async fn a_job_expires_by_its_own_clock_and_not_once_it_has_begun(t: 
     assert_eq!(start(&t.store, &a, vec![claim(2, 2)]).await, [true]);
 }
 
-/// Its next attempt has been claimed, and no handler has begun it, when its time passes.
+/// The expiry time passes while the job's next attempt is claimed but not yet running.
 pub(super) async fn what_has_begun_once_is_run_again_past_its_time_whatever_its_node_does(
     t: Subject,
 ) {

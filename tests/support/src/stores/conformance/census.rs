@@ -29,7 +29,7 @@ async fn census(t: &Subject, budget: Budget) -> Findings {
     take_census(&t.store, budget, &paused, &[]).await.unwrap()
 }
 
-/// Due, scheduled, running, retrying and dead.
+/// Returns the counts of due, scheduled, running, retrying and dead jobs.
 fn numbers(jobs: &Workload) -> [u64; 5] {
     Workload::STATUSES.map(|status| jobs.of(status).unwrap())
 }
@@ -73,7 +73,7 @@ pub(super) async fn a_census_counts_each_status_of_each_queue(t: Subject) {
     store(&t, (23..=24).map(|n| debounced(n, "k", 60_000, None))).await;
     set_paused(&t, "idle", true).await;
 
-    // No node promotes the jobs whose time passes here.
+    // Some jobs become due here, but no claim moves them to the queued state.
     t.clock.advance(5 * SECOND);
     let found = census(&t, Budget::default()).await;
     assert_eq!(

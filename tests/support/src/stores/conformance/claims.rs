@@ -135,7 +135,7 @@ pub(super) async fn a_job_is_inserted_as_started_where_it_is_claimed_and_has_no_
     assert_eq!(finish(&t.store, vec![succeeded(1, 1)]).await, [true]);
     let row = &ask(&t.store, Lookup { jobs: vec![id(1)] }).await.unwrap()[0];
     assert_eq!((row.state, row.attempts), (JobState::Succeeded, 1));
-    // What a drain takes back has not counted.
+    // A start that a drain undoes does not count as an attempt.
     insert(&t.store, &a, vec![started(5)]).await;
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(5, 1)], due_for: None };
     assert_eq!(ask(&t.store, unstart).await, Ok(1));
@@ -173,7 +173,7 @@ pub(super) async fn a_claim_starts_as_many_of_its_first_jobs_as_it_is_asked_to(t
     assert_eq!(start(&t.store, &a, vec![claim(1, 1), claim(8, 1)]).await, [false, true]);
     let ended = [1, 3, 4, 7, 8].map(|n| succeeded(n, 1));
     assert_eq!(finish(&t.store, ended.into()).await, [true; 5]);
-    // One of two has taken its node down: they are begun alone.
+    // Either job may have crashed the node, so each gets an exclusive run.
     let more = [9, 10].map(|n| NewJob { start: true, ..claimed(n, &a) });
     insert(&t.store, &a, more.into()).await;
     ask(&t.store, Reap { owner: a, renewals: 0, ended: true }).await.unwrap();
@@ -197,7 +197,7 @@ pub(super) async fn a_finish_needs_the_token_of_the_run(t: Subject) {
     assert_eq!(row.recorded, Some(Recorded::Succeeded("1".into())));
 }
 
-/// The write of an owner that was thought dead must not win over the one that took its place.
+/// An owner that was presumed dead must not overwrite its successor.
 pub(super) async fn a_stale_owner_changes_nothing(t: Subject) {
     let [a, b] = register(&t.store, ["a", "b"]).await;
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
@@ -426,7 +426,7 @@ pub(super) async fn a_claim_takes_only_what_its_node_runs(t: Subject) {
     t.clock.advance(Duration::from_secs(1));
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 1, 1), (id(5), 1, 1)]);
     assert_eq!(state(&t.store, 8).await, JobState::Scheduled, "it is not for b to queue");
-    // Its next generation runs something else.
+    // The node's next generation has different handlers.
     let handlers = set(&["nobody"]);
     let (node, gossip, over) = (node("b"), None, None);
     ask(

@@ -1,4 +1,4 @@
-//! What a crash or a lease expiry costs a job.
+//! Tests the charges to jobs after a crash or a lease expiry.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ pub(super) async fn a_crash_makes_suspects_and_is_charged_to_one_that_was_starte
     assert_eq!(crashes().await, [1, 0, 0]);
     let (claimed, are) = suspects(&c).await;
     assert_eq!(are, two_of_three);
-    // The node lives that records an end: neither a failure nor a snooze has taken it down.
+    // A job whose attempt is recorded has not crashed its node, so it stops being a suspect.
     let claims: Vec<_> = claimed.iter().take(2).map(ClaimedJob::claim).collect();
     start(&t.store, &c, claims.clone()).await;
     let (delay, error) = (Duration::ZERO, String::new());
@@ -118,7 +118,7 @@ pub(super) async fn what_runs_at_most_once_is_over_by_whatever_cuts_it_off(t: Su
     let error = "too late".to_owned();
     let ended = Ended { claim: claim(1, 1), disposition: Disposition::Interrupted(error.clone()) };
     assert_eq!(finish(&t.store, vec![ended]).await, [true]);
-    // What was never begun may be begun again.
+    // A job whose handler never ran may be started again.
     let unstart = Unstart { owner: a.clone(), claims: vec![claim(2, 1)], due_for: None };
     assert_eq!(ask(&t.store, unstart).await, Ok(1));
     let reaped = Reap { owner: a, renewals: 0, ended: false };
@@ -168,13 +168,13 @@ pub(super) async fn a_lease_ends_as_it_was_foretold(t: Subject) {
     insert(&t.store, &a, vec![claimed(1, &a)]).await;
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let foretell = |end| Foretell { owner: a.clone(), end };
-    // Killed while it drained: neither a crash, nor a lapse.
+    // A node that is killed while draining counts as neither a crash nor a lease expiry.
     ask(&t.store, foretell(LeaseEnd::Stop)).await.unwrap();
     let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
     assert_eq!(ask(&t.store, reap).await.unwrap().unwrap().interrupted, [id(1)]);
     assert_eq!(brief(&claim_due(&t.store, &b, 1).await), [(id(1), 3, 1)]);
     start(&t.store, &b, vec![claim(1, 3)]).await;
-    // Brought down by what ran there, and retired in order.
+    // A node that a handler brought down counts as crashed, even though it retired its lease.
     ask(&t.store, Foretell { owner: b.clone(), end: LeaseEnd::Crash }).await.unwrap();
     ask(&t.store, Retire { owner: b }).await.unwrap();
     let [c] = register(&t.store, ["c"]).await;

@@ -248,7 +248,7 @@ pub(super) async fn a_dead_debounced_job_is_not_replayed_after_a_newer_one(t: Su
     end(&t, run(&t, &a, 4).await, dead()).await;
     wait(&t, 10);
     assert_eq!(prune(JobState::Dead).await, Ok(3));
-    // The key works as new.
+    // The key now behaves as if it had never been used.
     edit(&t, &a, [4], None).await;
     wait(&t, 10);
     run(&t, &a, 4).await;

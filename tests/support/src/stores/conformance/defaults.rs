@@ -24,7 +24,8 @@ async fn register_with(t: &Subject, name: &str, queue: &str, max_attempts: u32) 
     Owner { node: node(name), generation: ask(&t.store, register).await.unwrap().generation }
 }
 
-/// Inserts jobs as the command line does. Each has a job, and whether it inherits queue and attempts.
+/// Inserts jobs as the command line does. The two flags are whether the job inherits its queue and
+/// its attempts.
 async fn enqueue(t: &Subject, jobs: impl IntoIterator<Item = (JobSpec, bool, bool)>) {
     let jobs = jobs.into_iter().map(|(mut job, queue, attempts)| {
         job.terms.inherits = Inherits { queue, attempts };
@@ -80,7 +81,7 @@ pub(super) async fn the_first_registration_completes_earlier_jobs(t: Subject) {
 
 pub(super) async fn no_job_of_a_large_early_backlog_escapes_its_paused_queue(t: Subject) {
     set_paused(&t, "mail", true).await;
-    // PostgreSQL needs three steps for these.
+    // PostgreSQL needs three batches for this many jobs.
     enqueue(&t, (0..2_100).map(|n| (spec(n), true, true))).await;
     let a = register_with(&t, "a", "mail", 9).await;
     for _ in 0..3 {

@@ -16,7 +16,7 @@ pub(super) fn transfer(from: &Owner, to: &Owner, claims: Vec<Claim>) -> Transfer
     Transfer { from: from.clone(), to: to.clone(), claims, fetch: vec![] }
 }
 
-/// How long it is until the next job of "a" is due.
+/// Returns the time until the next job of node "a" is due.
 pub(super) async fn due_in(t: &Subject) -> Option<Duration> {
     due_in_of(t, "a").await
 }
@@ -37,7 +37,7 @@ pub(super) fn serial(n: u64, key: &str) -> JobSpec {
     JobSpec { terms: Terms { serial: Some(key.into()), ..Terms::default() }, ..spec(n) }
 }
 
-/// A job that waits for others; it depends on those that are `true`.
+/// Returns a job with the prerequisites `others`. Those marked `true` must succeed.
 pub(super) fn after(n: u64, others: &[(u64, bool)]) -> JobSpec {
     let others = others.iter().map(|&(n, must_succeed)| Prerequisite { job: id(n), must_succeed });
     JobSpec { terms: Terms { after: Some(others.collect()), ..Terms::default() }, ..spec(n) }
@@ -52,7 +52,7 @@ pub(super) fn in_queue(n: u64, queue: &str) -> JobSpec {
     JobSpec { terms: Terms { queue, ..Terms::default() }, ..spec(n) }
 }
 
-/// Whether it was otherwise before.
+/// Pauses or resumes a queue, and returns whether that changed its state.
 pub(super) async fn set_paused(t: &Subject, queue: &str, is_paused: bool) -> bool {
     ask(&t.store, SetPaused { queue: queue.parse().unwrap(), is_paused }).await.unwrap()
 }

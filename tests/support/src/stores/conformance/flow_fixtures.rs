@@ -88,7 +88,7 @@ pub(super) async fn retry(t: &Subject, n: u64) -> bool {
     ask(&t.store, Replay { jobs: vec![id(n)] }).await.unwrap() == [id(n)]
 }
 
-/// Checks that each job becomes due alone, when the one before it has succeeded.
+/// Checks that the jobs become due one at a time, each after the previous one has succeeded.
 pub(super) async fn run_in_order(t: &Subject, owner: &Owner, jobs: &[u64]) {
     for &n in jobs {
         assert_eq!(run(t, owner).await, [id(n)], "{n} of {jobs:?}");
@@ -96,7 +96,8 @@ pub(super) async fn run_in_order(t: &Subject, owner: &Owner, jobs: &[u64]) {
     }
 }
 
-/// The signal `a` to the holder of the unique key `k`, whose id and payload are `n`.
+/// Returns a signal named `a`, with id and payload `n`, addressed to the holder of the unique key
+/// `k`.
 pub(super) fn keyed(n: u64) -> PostSignal {
     let JobSpec { handler, tenant, .. } = spec(0);
     PostSignal { to: Receiver::Holder { handler, tenant, unique: "k".into() }, ..signal(0, "a", n) }

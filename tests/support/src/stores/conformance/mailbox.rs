@@ -35,7 +35,8 @@ pub(super) async fn a_signal_wakes_its_job_whether_it_arrives_before_or_after_th
     snooze(&t, claim(1, 1)).await;
     assert_eq!(run(&t, &a).await, [id(1)]);
 
-    // This attempt does not reach the first wait, which must then neither wake the job nor consume.
+    // This attempt does not reach the first wait, which must then neither wake the job nor consume
+    // a signal.
     poll(&t, claim(1, 2), "second", &["signal b"], None).await;
     snooze(&t, claim(1, 2)).await;
     send(&t, "a", 2).await;

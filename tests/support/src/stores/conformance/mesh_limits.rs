@@ -36,7 +36,7 @@ fn of_tenant(n: u64, tenant: &str) -> JobSpec {
 
 type Maker = fn(u64) -> JobSpec;
 
-/// A target in each scope, with a maker of jobs that it matches.
+/// Returns one target per scope, each with a function that creates matching jobs.
 fn scopes() -> [(LimitTarget, Maker); 3] {
     [
         (LimitTarget::key("k"), keyed),
@@ -104,7 +104,7 @@ pub(super) async fn a_concurrency_limit_holds_over_all_nodes_and_delays_no_other
 pub(super) async fn a_batch_beyond_its_key_starts_by_priority_and_age(t: Subject) {
     let [a, _] = register(&t.store, ["a", "b"]).await;
     set_limit(&t, "*", Some(at_once(2))).await;
-    // One of the claims is an eighth, which begins with the lowest priority.
+    // Eight rounds include the one claim in eight that starts from the lowest priority.
     for base in (1..=8).map(|round| 10 * round) {
         let job = |n: u64, priority, affinity| {
             unclaimed(with_key(JobSpec { priority, ..spec(base + n) }, &base.to_string()), affinity)
@@ -261,7 +261,7 @@ pub(super) async fn an_undone_start_returns_its_token_less_the_time_that_it_was_
             let (claims, due_for) = (vec![job.claim()], Some(job.due_for));
             assert_eq!(ask(&t.store, Unstart { owner: a.clone(), claims, due_for }).await, Ok(1));
         }
-        // The bucket has gained the 10 s itself.
+        // The 10 s were not refunded, but the bucket has refilled during that time.
         assert_eq!(numbers(&run(&t, &a, 9).await), [base + 1], "{target}");
         store(&t, [job(base + 2)]).await;
         t.clock.advance(59 * SECOND);
@@ -285,7 +285,8 @@ pub(super) async fn a_returned_token_goes_to_a_job_that_was_waiting_for_the_next
     }
 }
 
-/// Records the success of `jobs` and claims in the same commit, leaving places to all rivals but `overtaken`.
+/// Records the success of `jobs` and claims in the same commit. The claim leaves permits for all
+/// rivals except those in the `overtaken` lanes.
 async fn pass_on(
     t: &Subject,
     owner: &Owner,
@@ -388,7 +389,7 @@ pub(super) async fn an_insert_takes_places_and_tokens_only_while_half_of_them_st
         assert_eq!(outcomes(vec![new(8, true)]).await, [gated(true)], "{target}");
         assert_eq!(outcomes(vec![new(9, true)]).await, [Inserted::Unclaimed], "{target}");
 
-        // A finished job returns its place, but not its token.
+        // A finished job returns its permit, but not its rate token.
         assert_eq!(finish(&t.store, vec![succeeded(base + 3, 1)]).await, [true]);
         store(&t, (10..20).map(|n| job(base + n))).await;
         let room = if limit.rate.is_some() { 4 } else { 5 };

@@ -143,10 +143,10 @@ pub(super) async fn what_has_ended_counts_at_once_and_what_is_unknown_has_failed
         unclaimed(after(3, &[(1, true), (2, false), (99, false)]), "a"),
         unclaimed(after(4, &[(2, true)]), "a"),
         unclaimed(after(5, &[(99, true)]), "a"),
-        // Of its own request it can name those before it: no two wait for each other.
+        // Within one request, only earlier jobs count as prerequisites, so no cycle can form.
         unclaimed(after(6, &[(7, true)]), "a"),
         unclaimed(after(7, &[(6, false), (7, false), (8, false)]), "a"),
-        // Another job has its unique key, and counts in its place.
+        // Another job holds job 8's unique key, and replaces job 8 as the prerequisite.
         unclaimed(unique(8, "k"), "a"),
         unclaimed(after(9, &[(8, true)]), "a"),
     ];
@@ -167,7 +167,7 @@ pub(super) async fn a_stored_prerequisite_counts_although_the_request_repeats_it
         after(2, &[(1, true)]),
         after(3, &[(1, false)]),
         spec(1),
-        // The repetition of a job that is new in this request does not make it an earlier job.
+        // Listing the new job 5 twice does not make it older than job 4.
         after(4, &[(5, true)]),
         after(5, &[(4, true)]),
         spec(5),
@@ -230,7 +230,7 @@ pub(super) async fn what_others_have_waited_for_is_kept_and_read_in_its_order(t:
     assert_eq!(read(0, 9).await, (vec![], None));
     t.clock.advance(Duration::from_secs(2));
     assert_eq!(prune().await, 1);
-    // A row may have the place of one that is gone.
+    // A new row may reuse the seq of a deleted one.
     insert(&t.store, &a, vec![unclaimed(spec(5), "a")]).await;
     let of_new = ReadPrerequisites { job: id(5), from: 0, max: 9 };
     assert_eq!(ask(&t.store, of_new).await, Ok(PrerequisitePage::default()));

@@ -64,7 +64,8 @@ pub(super) async fn jobs_that_became_due_elsewhere_hold_up_no_others(t: Subject)
     ask(&t.store, register).await.unwrap();
     let a = owner("a", 1);
     set_paused(&t, "mail", true).await;
-    // More than one claim queues, of another handler and of a paused queue; then one that is urgent.
+    // Give another handler and a paused queue more jobs than one claim can promote, and then add an
+    // urgent job.
     let backlog = PROMOTE_MAX as u64 + 9;
     let soon = |spec| unclaimed(JobSpec { due: at(1), ..spec }, "a");
     let archive = |n| JobSpec { handler: handler("archive"), ..spec(n) };
@@ -123,7 +124,7 @@ pub(super) async fn what_is_of_a_handler_is_of_all_its_queues(t: Subject) {
     let filter = JobFilter { handler: Some(handler("digest")), ..JobFilter::default() };
     let listed = ask(&t.store, ListJobs { filter, before: None, max: 9 }).await.unwrap();
     assert_eq!(listed.jobs.len(), 1);
-    // A node that comes later runs them too.
+    // A node that registers later also runs the handler's jobs in that queue.
     let [b] = register(&t.store, ["b"]).await;
     assert_eq!(brief(&claim_due(&t.store, &b, 9).await), [(id(1), 1, 1)]);
 }

@@ -81,7 +81,7 @@ pub(super) async fn jobs_are_listed_newest_first_in_pages(t: Subject) {
     loop {
         let page = ask(&t.store, ListJobs { before, ..all.clone() }).await.unwrap();
         pages.push(page.jobs.iter().map(|job| job.id).collect::<Vec<_>>());
-        // What comes meanwhile is newer than all that follows.
+        // A job inserted between two pages does not appear on later pages.
         insert(&t.store, &a, vec![unclaimed(spec(10 + pages.len() as u64), "a")]).await;
         before = page.next;
         if before.is_none() {
@@ -219,7 +219,7 @@ pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: 
         t.clock.advance(Duration::from_millis(1));
         let (delay, error) = (Duration::ZERO, format!("no {n}"));
         let disposition = if n == attempts {
-            // It does not count, and is attempt 12 all the same.
+            // This attempt is not counted, but its error is still recorded as attempt 12.
             Disposition::GivenUp { delay, error }
         } else {
             Disposition::RetryAfter { delay, error }
@@ -236,7 +236,7 @@ pub(super) async fn a_job_is_read_whole_with_the_errors_of_its_last_attempts(t: 
     assert_eq!(failed.errors, (3..=attempts).map(error).collect::<Vec<_>>());
     assert_eq!(failed.summary.attempts, attempts as u32 - 1);
 
-    // A crash is an error too, and what is done to a stale claim is none.
+    // A crash is recorded as an error, but a failure under a stale claim is not.
     let claim = claim_due(&t.store, &a, 1).await[0].claim();
     start(&t.store, &a, vec![claim]).await;
     let reap = Reap { owner: a.clone(), renewals: 0, ended: true };
@@ -283,7 +283,7 @@ pub(super) async fn the_dead_are_replayed_from_the_beginning(t: Subject) {
 pub(super) async fn old_jobs_are_pruned_in_steps_by_the_time_of_their_end(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
     insert(&t.store, &a, (1..=6).map(|n| claimed(n, &a)).collect()).await;
-    // They end in the order 3, 1, 2, 4, a second apart; 5 and 6 never do.
+    // The jobs finish in the order 3, 1, 2, 4, one second apart. Jobs 5 and 6 never finish.
     for n in [3, 1, 2, 4] {
         start(&t.store, &a, vec![claim(n, 1)]).await;
         let dead = Ended { claim: claim(n, 1), disposition: Disposition::Dead("no".into()) };
@@ -307,7 +307,7 @@ pub(super) async fn old_jobs_are_pruned_in_steps_by_the_time_of_their_end(t: Sub
     assert_eq!(prune(JobState::Dead, 3, 10).await, 1);
     assert_eq!(ask(&t.store, ReadJob { job: id(1) }).await, Ok(None));
     assert_eq!(ask(&t.store, CountJobs).await.unwrap().total(), 3);
-    // Its id is free, and it has no past.
+    // A pruned job's id can be reused, and the new job has no error history.
     assert_eq!(insert(&t.store, &a, vec![unclaimed(spec(1), "a")]).await, [Inserted::Unclaimed]);
     let again = ask(&t.store, ReadJob { job: id(1) }).await.unwrap().unwrap();
     assert_eq!((again.errors, again.summary.state), (vec![], JobState::Queued));

@@ -1,4 +1,4 @@
-//! Replays of jobs that have prerequisites.
+//! Manual retries of jobs that have prerequisites.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ async fn replay<const N: usize>(t: &Subject, jobs: [u64; N]) -> Vec<JobId> {
     ask(&t.store, Replay { jobs: jobs.map(id).into() }).await.unwrap()
 }
 
-/// Replays a job that has to be refused, and returns the reason.
+/// Asserts that a retry of job `n` is refused, and returns the reason.
 async fn refusal(t: &Subject, n: u64) -> Refusal {
     assert_eq!(replay(t, [n]).await, []);
     ask(&t.store, CheckReplay { jobs: vec![id(n)] }).await.unwrap()[0].1
 }
 
-/// Runs the jobs that are due to the same end, and returns their sorted ids.
+/// Runs all due jobs, finishes them with `disposition`, and returns their sorted ids.
 async fn run_due(t: &Subject, owner: &Owner, disposition: Disposition) -> Vec<JobId> {
     let claims: Vec<_> =
         claim_due(&t.store, owner, CLAIM_MAX).await.iter().map(ClaimedJob::claim).collect();
@@ -72,7 +72,7 @@ pub(super) async fn a_replayed_job_waits_again_for_unfinished_prerequisites(t: S
 
 pub(super) async fn a_replayed_job_is_cancelled_again_if_its_prerequisite_fails_again(t: Subject) {
     let a = store(&t, [spec(1), after(2, &[(1, true)])]).await;
-    // The dependant is cancelled while it waits, and nothing waits when its prerequisite dies.
+    // Cancel the dependant first, so that no job is waiting when the prerequisite dies.
     cancel(&t, [2]).await;
     assert_eq!(fail(&t, &a).await, [id(1)]);
     assert_eq!(replay(&t, [2, 1]).await, [2, 1].map(id));
@@ -105,8 +105,8 @@ pub(super) async fn a_missing_prerequisite_refuses_a_replay_unless_it_had_succee
     assert_eq!(succeed(&t, &a).await, [5, 7].map(id));
 }
 
-/// If job 5 kept the front of key "y", job 3 would be next in key "x" and wait for 2, which is behind
-/// 5, which waits for 4, which is behind 3.
+/// Job 5 must give up the front of key "y". Otherwise there would be a cycle: 3 depends on 2, 2 is
+/// behind 5 in key "y", 5 depends on 4, and 4 is behind 3 in key "x".
 pub(super) async fn a_replay_cannot_form_a_cycle_through_serial_keys(t: Subject) {
     let jobs = [
         of_key("x", spec(1)),

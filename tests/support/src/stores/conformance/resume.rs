@@ -1,4 +1,5 @@
-//! What spares a flow requests: claimed children, quiet waits and reads of changes.
+//! Tests the optimizations that save a flow requests: claimed children, quiet waits and incremental
+//! reads.
 
 use meshwork_protocol::flow::cache::KnownFlow;
 use meshwork_protocol::id::{FencingToken, Owner};
@@ -91,7 +92,7 @@ pub(super) async fn a_quiet_wait_wakes_its_job_once_without_another_poll(t: Subj
     assert!(whole(&t).await.quiet.is_empty());
 }
 
-/// Three nodes take turns at a flow that changes in every possible way.
+/// Three nodes alternate in resuming a flow that changes in every possible way.
 pub(super) async fn changes_add_up_to_the_whole_flow(t: Subject) {
     let (a, mut rng) = (running(&t).await, fastrand::Rng::with_seed(67));
     let (mut nodes, mut held) = (<[KnownFlow; 3]>::default(), claim(1, 1));

@@ -35,7 +35,8 @@ pub(super) async fn concurrent_declarations_all_count_until_their_nodes_have_lef
 
 pub(super) async fn pruning_spares_the_jobs_that_are_kept_forever(t: Subject) {
     let [a] = register(&t.store, ["a"]).await;
-    // A full page of kept jobs comes first, and another full page ends at the present.
+    // Create a full page of jobs to keep, and then a full page of jobs that finish at the current
+    // time.
     let (page, max) = (PRUNE_MAX as u64, PRUNE_MAX);
     for (jobs, queue) in [(0..page, "audit"), (page..2 * page, "mail")] {
         t.clock.advance(HOUR);

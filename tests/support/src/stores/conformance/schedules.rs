@@ -35,7 +35,7 @@ pub(super) async fn the_time_of_day_moves_what_is_due_by_it_and_nothing_else(t: 
     let with = |n, due| unclaimed(JobSpec { due, ..spec(n) }, "a");
     let second = Duration::from_secs(1);
     for (step, by_ms) in [(0, -HOUR_MS), (10, HOUR_MS), (20, 9 * HOUR_MS)] {
-        // Another that runs, and fails after the step: its delay begins by the new time of day.
+        // This job fails after the wall clock has jumped. The jump must not affect its retry delay.
         insert(&t.store, &a, vec![claimed(step + 1, &a)]).await;
         start(&t.store, &a, vec![claim(step + 1, 1)]).await;
         let delay = Due::After { ms: 5_000 };
@@ -49,7 +49,7 @@ pub(super) async fn the_time_of_day_moves_what_is_due_by_it_and_nothing_else(t: 
         t.clock.advance(second);
         assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(step + 1), 2, 2)]);
         assert_eq!(due_in(&t).await, Some(2 * second));
-        // Older ones stay ahead of newer ones, whatever the time of day says of their age.
+        // Older jobs stay ahead of newer ones, even if the wall clock is set back between them.
         insert(&t.store, &a, vec![unclaimed(spec(step + 3), "a")]).await;
         t.clock.set_time_of_day(-7_000);
         insert(&t.store, &a, vec![unclaimed(spec(step + 4), "a")]).await;
@@ -72,7 +72,7 @@ pub(super) async fn a_job_at_a_time_of_day_comes_when_the_clock_shows_it(t: Subj
     t.clock.set_time_of_day(1_000);
     assert_eq!(due_in(&t).await, Some(Duration::ZERO));
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(1), 1, 1)]);
-    // The machine sleeps for an hour, with its clock set back in the last minute before.
+    // The wall clock is set back by a minute, and then the machine sleeps for an hour.
     t.clock.set_time_of_day(-60_000);
     t.clock.advance(Duration::from_secs(3_600));
     assert_eq!(due_in(&t).await, Some(Duration::ZERO));

@@ -13,7 +13,7 @@ use crate::stores::*;
 
 use super::fixtures::*;
 
-/// Repeats a search that a stall of the machine has cut short.
+/// Repeats a search until it is not cut short, which can happen if the machine stalls.
 pub(super) async fn whole<T>(
     search: impl AsyncFn() -> StoreResult<T>,
     is_cut_short: fn(&T) -> bool,
@@ -95,8 +95,8 @@ pub(super) async fn count(t: &Subject, query: &JobQuery) -> (u64, SearchCursor) 
     (sum, start)
 }
 
-/// Returns the jobs of each scan of a search that has these limits. Checks that scans which run out of
-/// time at once find the same jobs.
+/// Runs a search with these limits, and returns the jobs of each scan. Also checks that scans with
+/// a zero time limit find the same jobs.
 async fn scans(t: &Subject, query: &JobQuery, rows: u64, bytes: u64) -> Vec<Vec<JobId>> {
     let scans = scans_within(t, query, (rows, bytes, Duration::MAX)).await;
     let hurried = scans_within(t, query, (rows, bytes, Duration::ZERO)).await;
@@ -299,7 +299,7 @@ pub(super) async fn a_scan_reads_a_bounded_part_of_the_right_index(t: Subject) {
     add(&t, &a, (40..70).map(|n| delayed(n, 9_000))).await;
     t.clock.advance(Duration::from_millis(1));
 
-    // Neither the succeeded jobs nor those for later are read.
+    // The scans read neither succeeded jobs nor jobs scheduled for later.
     let due = scans(&t, &with_status(&[JobStatus::Due]), 25, SCAN_BYTES_MAX).await;
     assert_eq!(due, [vec![id(2)], vec![id(1)], vec![]]);
     assert_eq!(scans(&t, &with_status(&[JobStatus::Dead]), 2, SCAN_BYTES_MAX).await, [[id(3)]]);
@@ -386,7 +386,8 @@ pub(super) async fn a_search_finds_flows_by_version(t: Subject) {
         let step = SaveStep::new(claim(n, 1), "first", StepValue::Result("1".into()));
         ask(&t.store, SaveStep { version, ..step }).await.unwrap();
     }
-    // A rewind keeps the version, a new run has none yet, and a signal gives none.
+    // A rewound flow keeps its version. A flow that has just continued, or has only a signal, has
+    // no version.
     finish(&t.store, vec![ended(3, halt())]).await;
     t.admin().rewind(id(3), "first").await.unwrap();
     ask(&t.store, runs::Continue { claim: claim(4, 1), run: 1, arguments: "0".into() })

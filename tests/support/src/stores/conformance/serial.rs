@@ -50,7 +50,7 @@ pub(super) async fn jobs_of_a_serial_key_are_claimed_one_after_another_in_their_
         [(id(4), 1, 1), (id(5), 1, 1)],
         "others of that tenant, or key, are behind"
     );
-    // Neither a failure nor a crash lets the next one pass.
+    // Neither a failure nor a crash lets the next job overtake.
     start(&t.store, &a, vec![claim(1, 1)]).await;
     let disposition = Disposition::RetryAfter { delay: Duration::ZERO, error: "io".into() };
     finish(&t.store, vec![Ended { claim: claim(1, 1), disposition }]).await;
@@ -120,7 +120,7 @@ pub(super) async fn a_replayed_job_keeps_to_its_keys(t: Subject) {
     assert_eq!(recorded(&t, [4]).await, [Some(Recorded::Expired)]);
     assert_eq!(replay(4).await, [id(4)], "it may begin at any time from now on");
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(4), 2, 1)]);
-    // One of a serial key waits for the job that is in front, and is before those that came later.
+    // A retried job waits for the front job of its serial key, but runs before the younger jobs.
     insert(&t.store, &a, (5..=7).map(|n| unclaimed(serial(n, "s"), "a")).collect()).await;
     cancel(&t, [5]).await;
     assert_eq!(brief(&claim_due(&t.store, &a, 9).await), [(id(6), 1, 1)]);

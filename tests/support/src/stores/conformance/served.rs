@@ -1,4 +1,4 @@
-//! Nodes that are restricted to some queues, or have reached the cap of one.
+//! Nodes that are restricted to some queues, or have reached a queue's cap.
 
 use std::time::Duration;
 

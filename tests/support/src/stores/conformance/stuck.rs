@@ -1,4 +1,4 @@
-//! Work that makes no progress needs attention.
+//! Tests that a census reports work that makes no progress.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::stores::*;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: u64 = 3_600_000;
 
-/// Reads 10 waiting jobs of each kind.
+/// Takes a census that reads 10 waiting jobs of each kind.
 async fn census(t: &Subject) -> Findings {
     take_census(&t.store, Budget { total: 400, ..Budget::default() }, &[], &[]).await.unwrap()
 }
@@ -125,7 +125,7 @@ pub(super) async fn a_dead_compensation_is_reported_until_it_is_retried_or_delet
     kill(2).await;
     assert_eq!(items(&t).await, reported);
 
-    // A plain job with the same id is no compensation.
+    // A plain job that reuses the id is not reported as a compensation.
     delete(&t, 2).await;
     put(&t, [spec(2)]).await;
     kill(2).await;

@@ -1,4 +1,4 @@
-//! Turns and the states of durable actors.
+//! Serial chunks and keyed states.
 
 use std::sync::Arc;
 
@@ -90,7 +90,8 @@ pub(super) async fn concurrent_turns_each_get_their_own_outcome(t: Subject) {
         let create = CommitTurn { change: Some((key(n), 0, version(1))), ..CommitTurn::default() };
         assert_eq!(ask(&t.store, create).await, Ok(DONE));
     }
-    // The job, its token, the version that it has read, and the outcome. The last turn is sent twice.
+    // Each case is a job, its token, the version that it has read, and the outcome. The last commit
+    // is sent twice.
     let turns = [
         (1, 1, 1, DONE),
         (2, 2, 1, Committed::NotOwner),

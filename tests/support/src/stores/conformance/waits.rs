@@ -1,4 +1,4 @@
-//! What jobs wait for, and snoozed jobs.
+//! The reasons why jobs wait, including snoozes.
 
 use std::time::Duration;
 
